@@ -195,7 +195,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
             "exit",
         ],
     ),
-    ("serve", &["artifacts", "crash_test", "nightly", "report", "run", "verdict", "exit"]),
+    ("serve", &["artifacts", "crash_test", "nightly", "plan", "report", "run", "verdict", "exit"]),
     ("doctor", &["lab", "system", "exit"]),
     ("local_cluster", &["artifacts", "plan", "cluster", "system", "lab", "run", "exit", "rng"]),
     (

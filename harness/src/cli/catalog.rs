@@ -62,5 +62,6 @@ pub(super) fn execute(args: &CatalogArgs) -> CommandResult {
 pub(super) fn line(scenario: &Scenario) -> String {
     let Scenario { name, what, source, seconds, nodes, .. } = scenario;
     let width = catalog().map(|scenario| scenario.name.len()).max().unwrap_or(0);
-    format!("{name:<width$}  {seconds:>3} s  {nodes} nodes  {what} ({source})\n")
+    let nodes = ordeal_history::display::counted(*nodes as usize, "node");
+    format!("{name:<width$}  {seconds:>3} s  {nodes:<7}  {what} ({source})\n")
 }

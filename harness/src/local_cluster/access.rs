@@ -15,6 +15,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_client::{ClientConfig, http};
 use ordeal_harness_core::internal::FILE_NAME;
 use ordeal_harness_store::internal::Certificates;
+use ordeal_history::display::counted;
 
 use super::{control, dir_flag, forward, is_default_dir, ports, print, quote, status};
 use crate::run::progress::say;
@@ -71,7 +72,8 @@ pub(super) fn find(dir: &Path) -> anyhow::Result<LocalCluster> {
 
 /// Prints how to reach the cluster.
 pub(super) fn announce(dir: &Path, cluster: &LocalCluster) -> anyhow::Result<()> {
-    print(&format!("up: {} nodes in {}\n{}", cluster.endpoints.len(), dir.display(), exports(dir, cluster)))?;
+    let nodes = counted(cluster.endpoints.len(), "node");
+    print(&format!("up: {nodes} in {}\n{}", dir.display(), exports(dir, cluster)))?;
     if dir.join(FILE_NAME).exists() {
         ports::read(dir).iter().for_each(|it| say(&status::published(&it.name, it.port, &it.address)));
         say(&format!(

@@ -66,7 +66,7 @@ impl ClusterManifest {
                 if let Some(replicas) = manifest.replicas.filter(|&replicas| replicas > manifest.nodes) {
                     let nodes = manifest.nodes;
                     bail!(
-                        "--replicas is {replicas}, of {nodes} nodes\nhint: leave it out, or start more --nodes"
+                        "--replicas is {replicas}, but --nodes is {nodes}\nhint: leave it out, or start more --nodes"
                     );
                 }
                 manifest.write(&args.dir)?;

@@ -10,6 +10,7 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, value_parser};
 use ordeal_client::wire::backup::{Reader, Source};
 use ordeal_client::wire::{ClusterId, NodeId};
+use ordeal_history::display::counted;
 
 use crate::rng::fresh_cluster_id;
 
@@ -65,7 +66,8 @@ pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<u8> {
         return Err(error);
     }
     let quoted = shlex::try_quote(&dir.to_string_lossy())?.into_owned();
-    super::print(&format!("restored {nodes} nodes; start them with: ordeal cluster up --dir={quoted}\n"))?;
+    let nodes = counted(*nodes as usize, "node");
+    super::print(&format!("restored {nodes}; start the cluster with: ordeal cluster up --dir={quoted}\n"))?;
     Ok(0)
 }
 

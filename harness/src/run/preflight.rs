@@ -9,6 +9,7 @@ use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::{NodeId, ReadLevel};
 use ordeal_harness_core::internal::spec::{FileAdapter, Layer};
 use ordeal_harness_core::internal::{nanos, registry, trial, try_commands, try_jobs};
+use ordeal_history::display::counted;
 use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, Outcome};
 
@@ -180,10 +181,10 @@ fn find_leaders(cluster: &Cluster) -> anyhow::Result<String> {
         }
         ensure!(
             Instant::now() < deadline,
-            "{} nodes answer the [leader] probe and none matches it\n\
+            "no node matches the [leader] probe, with answers from {}\n\
              hint: it must match on a leader, and finish within its `timeout`, by default 200 ms. \
              A slow probe slows runs down, so in place of a command that starts a runtime, use `client`, which asks your client",
-            views.len(),
+            counted(views.len(), "node"),
         );
         std::thread::sleep(RETRY_INTERVAL);
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ordeal_history::display::counted;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
@@ -259,20 +260,27 @@ impl Coverage {
         let reached = self.episodes.iter().filter(|episode| episode.reached).count();
         // Runs of earlier releases do not say which episodes were reached.
         let has_evidence = self.episodes.iter().any(|it| it.reached || it.missing.is_some());
-        let episodes =
-            if has_evidence { format!("episodes ({reached} reached)") } else { "episodes".to_owned() };
-        let counts = [
-            (Some(self.episodes.len() as u64).filter(|count| *count > 0), episodes.as_str()),
-            self.leader_count(),
-            (Some(self.operations_during_faults), "operations during faults"),
-            (self.deposed_leader_reads.filter(|_| self.failovers > 0), "reads sent to a deposed leader"),
-            (self.snapshots_installed, "snapshots installed"),
-            (self.failover_ms, "ms to fail over"),
-        ];
-        let join = |counts: &[(Option<u64>, &str)]| {
-            let parts = counts.iter().filter_map(|(count, noun)| Some(format!("{} {noun}", (*count)?)));
-            parts.collect::<Vec<_>>().join(", ")
+        let reached = if has_evidence { format!(" ({reached} reached)") } else { String::new() };
+        let describe = |count: Option<u64>, noun: &str, rest: &str| {
+            Some(counted(usize::try_from(count?).ok()?, noun) + rest)
         };
+        let (leader_count, _) = self.leader_count();
+        let counts = [
+            describe(Some(self.episodes.len() as u64).filter(|count| *count > 0), "episode", &reached),
+            match self.reports_leader_changes() {
+                true => describe(leader_count, "leader change", ""),
+                false => describe(leader_count, "failover", " inferred"),
+            },
+            describe(Some(self.operations_during_faults), "operation", " during faults"),
+            describe(
+                self.deposed_leader_reads.filter(|_| self.failovers > 0),
+                "read",
+                " sent to a deposed leader",
+            ),
+            describe(self.snapshots_installed, "snapshot", " installed"),
+            self.failover_ms.map(|ms| format!("{ms} ms to fail over")),
+        ];
+        let join = |parts: &[Option<String>]| Vec::from_iter(parts.iter().flatten().cloned()).join(", ");
         let mut rows = vec![
             ("coverage", join(&counts[..3])),
             ("", join(&counts[3..])),
@@ -293,10 +301,14 @@ impl Coverage {
 
     /// Returns the leader changes that the nodes reported, or else those that the clients' results suggest.
     pub(crate) fn leader_count(&self) -> (Option<u64>, &'static str) {
-        match self.leader_changes > 0 || self.never_reached.iter().any(|name| name == "leader change") {
+        match self.reports_leader_changes() {
             true => (Some(self.leader_changes), "leader changes"),
             false => (Some(self.failovers).filter(|count| *count > 0), "failovers inferred"),
         }
+    }
+
+    fn reports_leader_changes(&self) -> bool {
+        self.leader_changes > 0 || self.never_reached.iter().any(|name| name == "leader change")
     }
 
     fn state_counts(&self) -> String {

@@ -11,6 +11,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use ordeal_history::display::counted;
+
 use super::settings::invalid;
 use super::{Capabilities, FaultKind, FaultSet, Kind, KindSet, LeftOut, SettingsError, VOTERS_MIN};
 
@@ -204,8 +206,9 @@ fn unavailable<T>(kind: &Kind, reason: &str, capabilities: &Capabilities) -> Res
         FaultKind::Members if *nodes >= VOTERS_MIN => "leave --replicas out",
         _ => "--nodes 5",
     };
+    let size = format!("{} and {}", counted(*nodes as usize, "node"), counted(*groups as usize, "group"));
     invalid(
-        format!("fault `{kind}` is unavailable with {nodes} nodes and {groups} groups: {reason}"),
+        format!("fault `{kind}` is unavailable with {size}: {reason}"),
         format!("{remedy}, or leave `{kind}` out of --faults"),
     )
 }

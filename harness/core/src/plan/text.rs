@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use ordeal_history::display::counted;
+
 use super::entry::{has_episodes, kinds_of};
 use super::{Entry, KindSet, Overrides, Plan};
 
@@ -19,7 +21,8 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let settings = &self.settings;
         if let Some(scenario) = &self.scenario {
-            return write!(f, "seed {}: scenario {scenario}, {} nodes", settings.seed, settings.nodes);
+            let nodes = counted(settings.nodes as usize, "node");
+            return write!(f, "seed {}: scenario {scenario}, {nodes}", settings.seed);
         }
         let entries = self.entries();
         write!(f, "{}", Overrides::of(settings))?;

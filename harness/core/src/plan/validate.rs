@@ -1,5 +1,7 @@
 //! Checks the entries of a plan against a system, before anything starts.
 
+use ordeal_history::display::counted;
+
 use super::settings::invalid;
 use super::typed_fault::Topology;
 use super::{Entry, Fault, MembersChange, NodeNames, Settings, SettingsError, Source, TypedTrigger};
@@ -49,7 +51,11 @@ fn check_targets(
     for node in named {
         if !valid.contains(node) {
             let choices: Vec<String> = valid.iter().map(NodeId::to_string).collect();
-            let hint = format!("with {} nodes, the choices are {}", settings.nodes, choices.join(", "));
+            let hint = format!(
+                "with {}, the choices are {}",
+                counted(settings.nodes as usize, "node"),
+                choices.join(", ")
+            );
             return invalid(format!("`{entry}` cannot target {node}"), hint);
         }
     }

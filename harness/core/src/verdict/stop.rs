@@ -1,5 +1,6 @@
 //! Confirms the online checker's finding against the final check, which makes fewer assumptions.
 
+use ordeal_history::display::counted;
 use ordeal_history::{Report, Verdict};
 
 use crate::artifacts::{Event, RunDir, Stop, tail};
@@ -48,7 +49,8 @@ pub(super) fn warnings(events: &[Event]) -> Vec<String> {
             Some(format!("online checking ended early: {reason}"))
         }
         Event::JudgedMeanwhile { keys_left_out, .. } if *keys_left_out > 0 => {
-            Some(format!("{keys_left_out} keys were checked only at the end"))
+            let verb = if *keys_left_out == 1 { "was" } else { "were" };
+            Some(format!("{} {verb} checked only at the end", counted(*keys_left_out, "key")))
         }
         _ => None,
     });

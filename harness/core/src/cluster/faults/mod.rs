@@ -198,6 +198,7 @@ impl Cluster {
         ensure!(silent.is_empty(), "not cut, but no probe arrives: {}", format_links(&silent));
         let (cut, open) = (links.len(), others.len());
         let proof = match (cut, open) {
+            (0, 0) => "a single node has no links".to_owned(),
             (0, _) => format!("all {open} links answer"),
             (_, 0) => format!("all {cut} links are cut and silent"),
             _ => format!("{cut} of {cut} cut links are silent, {open} of {open} others answer"),

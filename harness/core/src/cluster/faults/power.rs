@@ -34,6 +34,10 @@ impl Cluster {
             let loss = Loss { seed: loss.seed.wrapping_add(u64::from(node.0)), ..*loss };
             Ok(slot.disk()?.lose_power(&loss)?.to_string())
         })?;
+        // The name of the fault already has a single node.
+        if let ([killed], [lost]) = (&killed[..], &lost[..]) {
+            return Ok((applied, format!("{killed}, {lost}")));
+        }
         let describe = |((node, _), (killed, lost)): (&(NodeId, _), _)| format!("{node}: {killed}, {lost}");
         let proofs: Vec<String> = slots.iter().zip(killed.iter().zip(&lost)).map(describe).collect();
         Ok((applied, proofs.join("; ")))

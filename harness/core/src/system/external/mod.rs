@@ -43,6 +43,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_history::Outcome;
+use ordeal_history::display::counted;
 use ordeal_history::models::ModelKind;
 use serde::Serialize;
 
@@ -332,7 +333,8 @@ impl ExternalSystem {
     pub fn check_size(&self, nodes: u32) -> anyhow::Result<()> {
         let (name, max) = (&self.file.name, self.file.max_nodes.unwrap_or(nodes));
         if let Some(size) = self.layout.size().filter(|size| *size != nodes) {
-            bail!("--nodes {nodes}: the roles of {name} have {size} nodes\nhint: leave out --nodes");
+            let size = counted(size as usize, "node");
+            bail!("--nodes {nodes}: the roles of {name} have {size}\nhint: leave out --nodes");
         }
         ensure!(nodes <= max, "--nodes {nodes}: {name} supports at most {max}\nhint: leave out --nodes");
         let min = self.file.min_nodes.unwrap_or(nodes);
