@@ -41,6 +41,8 @@ const LISTEN_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) const READY_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause before a start that has failed is repeated.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The nodes whose logs an error quotes.
+const QUOTED_NODES_MAX: usize = 7;
 /// Marks a node directory whose init steps, or a cluster directory whose setup steps, have succeeded.
 pub(super) const MARKER: &str = "initialized";
 
@@ -103,7 +105,8 @@ impl Lifecycle for ExternalSystem {
         let timeout = self.start_timeout();
         if let Some(&first) = cluster.nodes().first().filter(|_| is_new) {
             let is_local = cluster.purpose != Purpose::Test;
-            cluster.waits.during("the [[setup]] steps", || self.set_up(&cluster.place(first), is_local))?;
+            let set_up = || self.set_up(&cluster.place(first), is_local, &|| cluster.quote_logs(self));
+            cluster.waits.during("the [[setup]] steps", set_up)?;
             fs::write(marker, "")?;
         }
         let is_missing = |&node: &NodeId| cluster.has_crashed(node) || !cluster.is_ready(node);
@@ -254,6 +257,23 @@ impl Lifecycle for ExternalSystem {
 }
 
 impl Cluster {
+    /// Returns the end of each node's log, to be appended to an error message.
+    fn quote_logs(&self, system: &ExternalSystem) -> String {
+        let mut logs = String::new();
+        for &node in self.nodes().iter().take(QUOTED_NODES_MAX) {
+            let process = &self.slots[&node].process;
+            let mut subject = system.label(node);
+            if let Some(status) = process.wait_for_end(Duration::ZERO) {
+                subject += &format!(", which has exited ({}),", describe(status));
+            }
+            logs += &match process.log_tail().as_str() {
+                "" => format!("\n{subject} has printed nothing"),
+                tail => format!("\nthe log of {subject} ends with:{tail}"),
+            };
+        }
+        format!("{logs}\nhint: the whole logs are in {}", self.config.dir.display())
+    }
+
     /// Gives a node the root of its image, unless it has that.
     fn mount_root(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<()> {
         let mut root = self.slot(node)?.root.locked();

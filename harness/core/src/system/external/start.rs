@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 
 use super::file::Nodes;
 use super::roles::Condition;
@@ -167,18 +167,24 @@ impl ExternalSystem {
         let part = if is_first { Nodes::First } else { Nodes::Others };
         for step in table.file.init.iter().filter(|step| step.on.is_none_or(|nodes| nodes == part)) {
             let process = self.process(place, &scope, step, Entry::Beside)?;
-            self.run_step("init", process.wrapped(), process.command.get_program())?;
+            self.run_step("init", process.wrapped(), process.command.get_program(), &String::new)?;
         }
         Ok(())
     }
 
-    /// Runs the `[[setup]]` steps of a new cluster, with the variables of the node at `place`.
-    pub(crate) fn set_up(&self, place: &Place, is_local: bool) -> anyhow::Result<()> {
+    /// Runs the `[[setup]]` steps of a new cluster, with the variables of the node at `place`. A step often
+    /// waits silently for a node that knows the reason, so an error ends with the result of `node_logs`.
+    pub(crate) fn set_up(
+        &self,
+        place: &Place,
+        is_local: bool,
+        node_logs: &dyn Fn() -> String,
+    ) -> anyhow::Result<()> {
         for step in &self.file.setup {
             let argv = step.command.as_ref().context("`command` is missing")?;
             let command = self.node_scope(place)?.with("local", is_local).command(argv, &step.env)?;
             let launch = Launch { non_root: self.file_of(place.node).non_root, ..Launch::default() };
-            self.run_step("setup", launch.wrap(&command), command.get_program())?;
+            self.run_step("setup", launch.wrap(&command), command.get_program(), node_logs)?;
         }
         Ok(())
     }
@@ -197,8 +203,10 @@ impl ExternalSystem {
         table: &str,
         command: std::process::Command,
         program: &std::ffi::OsStr,
+        node_logs: &dyn Fn() -> String,
     ) -> anyhow::Result<()> {
-        child::run(command, self.start_timeout()).map(drop).with_context(|| {
+        let result = child::run(command, self.start_timeout());
+        result.map(drop).map_err(|error| anyhow!("{error:#}{}", node_logs())).with_context(|| {
             let program = program.display();
             format!("[[{table}]] step {program}\nhint: each step must exit with 0 within `start_timeout`")
         })
