@@ -20,8 +20,13 @@ use crate::cluster::{TIMES_HEADER, TIMES_SUFFIX};
 use crate::mask;
 use crate::plan::NodeNames;
 
+/// The files of a node's log, the older first.
+const LOG_FILES: [&str; 2] = ["log.old", "log"];
 /// Longer lines are split.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
+/// What follows the name of a node in the lines that mark its start and its exit.
+const START_MARK: &str = " starts as pid ";
+const EXIT_MARK: &str = " has ended: ";
 
 /// A line of a node, or of the harness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +85,12 @@ impl LogLine {
         (self.node.is_some() && self.node == other.node).then(|| self.number.abs_diff(other.number))
     }
 
+    /// Returns whether Ordeal has written it to mark the exit of its node.
+    pub(crate) fn marks_exit(&self) -> bool {
+        let event = self.node.as_deref().and_then(|node| self.text.strip_prefix("--- ")?.strip_prefix(node));
+        event.is_some_and(|event| event.starts_with(EXIT_MARK))
+    }
+
     /// Returns the text in a form that is safe for a terminal.
     #[must_use]
     pub fn printable(&self) -> String {
@@ -112,6 +123,18 @@ impl RunDir {
         self.logged_nodes()
             .iter()
             .any(|node| self.nodes().join(node).join(format!("log{TIMES_SUFFIX}")).is_file())
+    }
+
+    /// Returns whether the log of a node has one of these texts. That is much faster than reading its lines.
+    pub(crate) fn log_contains(&self, node: &str, texts: &[&str]) -> bool {
+        let paths = LOG_FILES.iter().map(|name| self.nodes().join(node).join(name));
+        let mut logs = paths.filter(|path| path.is_file()).flat_map(fs::read);
+        logs.any(|log| texts.iter().any(|text| memchr::memmem::find(&log, text.as_bytes()).is_some()))
+    }
+
+    /// Returns the lines of one node.
+    pub(crate) fn node_log_lines(&self, node: &str) -> impl Iterator<Item = LogLine> + use<> {
+        node_lines(&self.nodes(), node, &node.into(), &mut Cursor::default())
     }
 
     /// Returns the lines of all nodes, the run's incidents and the `added` lines, in the order of their times.
@@ -184,7 +207,7 @@ fn node_lines(
     let dir = nodes_dir.join(id);
     let (mut files, mut note) = (Vec::new(), None);
     let read_bytes = cursor.bytes;
-    for name in ["log.old", "log"] {
+    for name in LOG_FILES {
         let path = dir.join(name);
         let Some(mut file) = path.is_file().then(|| File::open(&path).ok()).flatten() else { continue };
         // A stamp is written before its line, so the stamps that are read now cover this length.
@@ -220,7 +243,7 @@ fn node_lines(
 /// If Ordeal has written a line to mark a start or an exit of the node `id`, returns it with the node's name.
 fn renamed_marker(line: &str, id: &str, name: &str) -> Option<String> {
     let event = line.strip_prefix("--- ")?.strip_prefix(id)?;
-    let is_marker = [" starts as pid ", " has ended: "].iter().any(|start| event.starts_with(start));
+    let is_marker = [START_MARK, EXIT_MARK].iter().any(|start| event.starts_with(start));
     is_marker.then(|| format!("--- {name}{event}"))
 }
 

@@ -11,6 +11,8 @@ mod events;
 pub(crate) mod fault_log;
 mod fault_table;
 mod incidents;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod jepsen;
 pub(crate) mod jobs;
 pub(crate) mod logs;
 mod maelstrom;
@@ -23,9 +25,11 @@ pub(crate) mod require;
 pub(crate) mod result;
 mod rundir;
 mod speed;
+mod split_availability;
 mod stalls;
 mod stop;
 mod summary;
+mod warnings;
 pub(crate) mod workload;
 
 use std::fs;
@@ -52,11 +56,13 @@ pub use result::RunOutcome;
 pub(crate) use result::RunResult;
 pub use rundir::{RunDir, RunState, tail};
 pub use speed::{RealTimeReplay, Recurrence, SpeedRecord};
+pub(crate) use split_availability::{SplitAvailability, SplitMetrics};
 pub use stalls::{Stall, StallCounts};
 pub use stop::Stop;
 pub use summary::{
     AnomalyRecord, FaultCount, Finding, Latency, Operations, RunVerdict, SUMMARY_VERSION, Summary,
 };
+pub(crate) use warnings::{Warning, WarningKind};
 
 #[doc(hidden)]
 pub use crate::compat::artifacts::*;

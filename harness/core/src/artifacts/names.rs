@@ -64,7 +64,14 @@ impl RunResult {
             anomaly.sentence = of_history(&anomaly.sentence);
         }
         for warning in &mut summary.warnings {
-            *warning = of_history(warning);
+            // The error that a warning quotes is a program's.
+            *warning = match self.warning_details.iter_mut().find(|detail| detail.sentence() == *warning) {
+                Some(detail) => {
+                    detail.message = names.in_own_text(&detail.message);
+                    detail.sentence()
+                }
+                None => of_history(warning),
+            };
         }
         if let Some(coverage) = &mut self.coverage {
             for weakness in &mut coverage.weak {
@@ -111,6 +118,7 @@ impl NodeNames {
         }
         for rare in &mut named.rare_lines {
             rare.line = self.log_line(rare.line.clone());
+            rare.first_after = rare.first_after.as_deref().map(|fault| self.in_own_text(fault));
         }
         named
     }

@@ -8,8 +8,11 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::workload::WorkloadRecord;
-use super::{Coverage, Diagnosis, Effect, Finding, Results, RunDir, RunVerdict, Summary, Weakness};
+use super::workload::{KeptPromise, WorkloadRecord};
+use super::{
+    Coverage, Diagnosis, Effect, Finding, Results, RunDir, RunVerdict, SplitAvailability, Summary, Warning,
+    Weakness,
+};
 use crate::exit::Cause;
 use crate::plan::{Kind, KindSet};
 use crate::problem::signature::{LOST, signature};
@@ -28,6 +31,8 @@ pub struct RunResult {
     pub workload: Option<WorkloadRecord>,
     pub diagnosis: Option<Diagnosis>,
     pub(crate) maelstrom: Option<Results>,
+    /// The evidence for the first of the summary's warnings.
+    pub(crate) warning_details: Vec<Warning>,
 }
 
 /// The result of a run: the `outcome` field of its JSON.
@@ -65,6 +70,9 @@ struct Json<'a> {
     workload: &'a Option<WorkloadRecord>,
     #[serde(skip_serializing_if = "Option::is_none")]
     diagnosis: &'a Option<Diagnosis>,
+    warning_details: &'a [Warning],
+    #[serde(flatten)]
+    split_availability: Option<SplitAvailability>,
 }
 
 /// The number of verified faults of one kind.
@@ -109,12 +117,14 @@ impl RunResult {
             workload: dir.read_workload().ok().flatten(),
             diagnosis: dir.read_diagnosis(),
             maelstrom: dir.read_results(),
+            warning_details: dir.read_warnings(),
             dir,
         }
     }
 
     pub fn json(&self) -> impl Serialize {
-        let RunResult { dir, summary, problems, coverage, workload, diagnosis, maelstrom } = self;
+        let RunResult { dir, summary, problems, coverage, workload, diagnosis, maelstrom, warning_details } =
+            self;
         let (outcome, weak) = (self.outcome(), self.weaknesses());
         let named_outcome = Some(self.clone().named().outcome()).filter(|named| *named != outcome);
         let json = Json {
@@ -127,6 +137,8 @@ impl RunResult {
             maelstrom,
             workload,
             diagnosis,
+            warning_details,
+            split_availability: dir.read_split_availability(),
         };
         dir.with_workload_name(json, &summary.settings)
     }
@@ -226,6 +238,10 @@ impl RunResult {
 
     pub fn weaknesses(&self) -> &[Weakness] {
         self.coverage.as_ref().map_or(&[], |coverage| &coverage.weak)
+    }
+
+    pub(crate) fn kept_promise(&self) -> Option<&KeptPromise> {
+        self.workload.as_ref()?.result.as_ref()?.strongest_kept.as_ref()
     }
 
     /// Returns whether the history that decided the verdict was checked for linearizability.

@@ -40,6 +40,17 @@ pub struct CheckRecord {
     /// The answer of the workload's own checker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub own: Option<OwnResult>,
+    /// Present after a violation that needs no fault, if a weaker promise allows the history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strongest_kept: Option<KeptPromise>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptPromise {
+    /// A value of `--consistency-models`.
+    pub promise: String,
+    /// The stronger ones whose check gave no verdict.
+    pub undecided: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +63,18 @@ pub struct OwnResult {
     /// Takes the place of the sentence in the signature.
     #[serde(skip)]
     pub symptom: Option<String>,
+}
+
+impl KeptPromise {
+    /// Returns the finding and the advice, one line each.
+    pub(crate) fn advice(&self) -> [String; 2] {
+        let KeptPromise { promise, undecided } = self;
+        let mut finding = format!("no fault is needed; the strongest promise kept is {promise}");
+        if !undecided.is_empty() {
+            finding += &format!(" ({} undecided)", undecided.join(", "));
+        }
+        [finding, format!("if that is by design, use --consistency-models {promise}")]
+    }
 }
 
 impl OwnResult {

@@ -62,10 +62,19 @@ impl Completion {
     }
 }
 
-pub(super) fn is_read(call: &Call) -> bool {
+pub(crate) fn is_read(call: &Call) -> bool {
     match call {
         Call::Read => true,
         Call::Txn(txn) => txn.then.iter().all(|op| matches!(op, TxnOp::Get(_))),
+        _ => false,
+    }
+}
+
+/// Whether a conditional write found that its condition does not hold.
+pub(crate) fn is_mismatch(answer: &Answer) -> bool {
+    match answer {
+        Answer::CasFailed(_) | Answer::CasFailedAbsent => true,
+        Answer::Txn(result) => !result.succeeded,
         _ => false,
     }
 }

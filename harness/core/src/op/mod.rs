@@ -4,7 +4,7 @@
 //! [`Call`] also keeps that typed form (`call`), which is what the key-value history stores. A `shape` says
 //! which results an operation can have, and `emulation` performs it on plain keys.
 
-mod call;
+pub(crate) mod call;
 pub(crate) mod emulation;
 pub(crate) mod reject;
 mod shape;
@@ -59,6 +59,12 @@ pub trait Client: Send {
 
     /// Returns the node that answered the last operation, if the client knows it.
     fn node(&self) -> Option<NodeId> {
+        None
+    }
+
+    /// Returns the node to which the next operation goes first, if the client knows it.
+    #[doc(hidden)]
+    fn next_node(&self) -> Option<NodeId> {
         None
     }
 
@@ -122,6 +128,12 @@ impl Op {
     /// Whether its success shows that the cluster takes writes. A queue may be empty, and may not confirm an `ack`.
     pub(crate) fn is_write(&self) -> bool {
         !self.is_read() && !["dequeue", "ack", "drain"].contains(&self.f.as_str())
+    }
+
+    /// Whether it is a write that has succeeded. A node that refuses all writes may still find that a comparison fails.
+    pub(crate) fn has_written(&self, completion: &Completion) -> bool {
+        let is_mismatch = matches!(completion, Completion::Answered(answer, _) if call::is_mismatch(answer));
+        self.is_write() && completion.is_ok() && !is_mismatch
     }
 
     /// Whether it changes nothing.

@@ -5,7 +5,9 @@ use std::fmt::Write;
 use super::escape::{Escaped, head};
 use super::markup;
 use crate::artifacts::fault_log::LoggedKinds;
-use crate::artifacts::{Availability, FaultSpan, FaultUnavailability, Metric, Unavailability};
+use crate::artifacts::{
+    Availability, FaultSpan, FaultUnavailability, Metric, RunDir, SplitMetrics, Unavailability,
+};
 use crate::plan::{Kind, seconds};
 
 const FAULTS_MAX: usize = 300;
@@ -16,27 +18,33 @@ pub(super) fn table(
     page: &mut String,
     availability: Option<&Availability>,
     spans: &[FaultSpan],
-    kinds: &LoggedKinds,
+    dir: &RunDir,
     speed: Option<u32>,
 ) {
     let Some(availability) = availability.filter(|availability| !availability.faults.is_empty()) else {
         return;
     };
+    let kinds = &LoggedKinds::read(dir);
+    let split = dir.read_split_availability();
     page.push_str(
         "<h2>Availability</h2>\n<p class=\"dim\">first: from the start of a fault to the first success. gap: the longest time \
          in which a shard had requests but no success. lost: the drop in throughput. recover: from the end of the fault \
          until every shard had a success. normal: until throughput was back at 90 %.</p>\n",
     );
+    if split.is_some() {
+        markup::note(page, "write gap, read gap: the gap of the writes alone, and of the reads alone.");
+    }
     if let Some(speed) = speed {
         markup::note(page, &format!("These times are real. The nodes' clocks ran {speed} times faster."));
     }
-    header(page, "", "");
+    header(page, "", split.is_some(), "");
     for worst in availability.worst_by_kind(kinds) {
-        row(page, &format!("worst of {}", worst.kind.counted(worst.faults)), "", &worst.metrics, "");
+        let apart = split.as_ref().map(|split| split.worst_of(worst.kind, kinds));
+        row(page, &format!("worst of {}", worst.kind.counted(worst.faults)), "", &worst.metrics, apart, "");
     }
     page.push_str("</tbody></table>\n");
     markup::foldable(page, "By fault", availability.faults_count, |page| {
-        header(page, "began", "concurrent faults");
+        header(page, "began", split.is_some(), "concurrent faults");
         for fault in availability.faults.iter().take(FAULTS_MAX) {
             let name = Escaped(&shown(&fault.name, kinds.of(fault.fault, fault.kind))).to_string();
             let name = match spans.iter().position(|span| span.fault == fault.fault) {
@@ -48,6 +56,7 @@ pub(super) fn table(
                 &name,
                 &seconds(fault.began_ns / 1_000_000),
                 &fault.absence,
+                split.as_ref().map(|split| split.of_fault(fault.fault)),
                 &beside(fault, spans, kinds),
             );
         }
@@ -56,18 +65,33 @@ pub(super) fn table(
     });
 }
 
-fn header(page: &mut String, second: &str, last: &str) {
-    let metrics = Metric::ALL.map(|metric| format!("<th>{metric}</th>")).concat();
+fn header(page: &mut String, second: &str, is_split: bool, last: &str) {
+    let mut metrics = Metric::ALL.map(|metric| format!("<th>{metric}</th>")).concat();
+    if is_split {
+        metrics += "<th>write gap</th><th>read gap</th>";
+    }
     let _ = writeln!(
         page,
-        "<table><thead><tr><th>fault</th><th>{second}</th>{metrics}<th>{last}</th></tr></thead><tbody>"
+        "<table><thead><tr><th>fault</th>{}{metrics}{}</tr></thead><tbody>",
+        markup::header_cell(second),
+        markup::header_cell(last),
     );
 }
 
-fn row(page: &mut String, name: &str, began: &str, unavailability: &Unavailability, beside: &str) {
+fn row(
+    page: &mut String,
+    name: &str,
+    began: &str,
+    unavailability: &Unavailability,
+    apart: Option<SplitMetrics>,
+    beside: &str,
+) {
     let _ = write!(page, "<tr><td>{name}</td><td>{began}</td>");
     for metric in Metric::ALL {
         let _ = write!(page, "<td>{}</td>", unavailability.words(metric));
+    }
+    if let Some(SplitMetrics { writes, reads }) = apart {
+        let _ = write!(page, "<td>{}</td><td>{}</td>", writes.words(Metric::Gap), reads.words(Metric::Gap));
     }
     let _ = writeln!(page, "<td>{}</td></tr>", Escaped(beside));
 }

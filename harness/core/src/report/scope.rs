@@ -11,6 +11,8 @@ use crate::plan::{FaultKind, seconds};
 pub(super) const NEXT: &str = "next";
 const TESTED: &str = "tested";
 const NOT_TESTED: &str = "not tested";
+/// A shorter time without writes is an ordinary failover.
+const HIDDEN_OUTAGE_MS_MIN: u64 = 5_000;
 
 /// A row of the default summary.
 pub(super) struct Row {
@@ -48,11 +50,10 @@ impl Episodes {
     }
 }
 
-/// Returns the rows `outage`, `tested` and `not tested`, and `next` unless the run has more specific advice.
+/// Returns the rows `tested` and `not tested`, and `next` unless the run has more specific advice.
 pub(super) fn rows(run: &RunResult, coverage: &Coverage, has_advice: bool) -> Vec<Row> {
     let episodes = Episodes::of(run, coverage);
-    let mut rows = vec![Row::new("outage", long_outage(run, coverage).unwrap_or_default()).optional(3)];
-    rows.extend(tested(coverage, &episodes));
+    let mut rows = tested(coverage, &episodes);
     rows.extend(not_tested(run, coverage, &episodes));
     if !has_advice && run.summary.exit == 0 {
         rows.push(Row::new(NEXT, next_step(run, coverage, &episodes).to_owned()).optional(5));
@@ -61,10 +62,21 @@ pub(super) fn rows(run: &RunResult, coverage: &Coverage, has_advice: bool) -> Ve
     rows
 }
 
-/// Describes an outage that took a third of the run. That is no violation, but little was tested meanwhile.
-fn long_outage(run: &RunResult, coverage: &Coverage) -> Option<String> {
-    let outage_ms = coverage.write_outage_ms.filter(|ms| 3 * ms > run.summary.clients_ms)?;
-    Some(format!("no write succeeded for {}", seconds(outage_ms)))
+/// Describes a long time without writes. That is no violation, but little was tested meanwhile.
+pub(super) fn outage(run: &RunResult) -> Option<Row> {
+    let coverage = run.coverage.as_ref()?;
+    let write_ms = coverage.write_outage_ms?;
+    // It is long if it took a third of the run, or if the reads that went on would hide it.
+    let is_hidden =
+        write_ms >= HIDDEN_OUTAGE_MS_MIN && coverage.read_outage_ms.is_some_and(|ms| 2 * ms < write_ms);
+    if 3 * write_ms <= run.summary.clients_ms && !is_hidden {
+        return None;
+    }
+    let mut text = format!("no write succeeded for {}", seconds(write_ms));
+    if let Some(read_ms) = coverage.read_outage_ms {
+        text += &format!("; the longest time without a read was {}", seconds(read_ms));
+    }
+    Some(Row::new("outage", text).optional(3))
 }
 
 fn tested(coverage: &Coverage, episodes: &Episodes) -> Vec<Row> {

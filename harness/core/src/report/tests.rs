@@ -306,6 +306,29 @@ fn a_pass_says_what_was_tested_what_was_not_and_what_to_do_next() {
 }
 
 #[test]
+fn a_failure_has_its_warnings_and_its_outage_on_one_screen() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut failed = summary(RunVerdict::NotLinearizable, &"Stale read of a key. ".repeat(30), vec![]);
+    failed.dir = dir.path().display().to_string();
+    let coverage = serde_json::json!({"write_outage_ms": 6_000, "read_outage_ms": 317});
+    failed.run_dir().write_coverage(&serde_json::from_value(coverage).unwrap()).unwrap();
+    let message = "thread \"raft\" died at 1.000 s, and n1 kept running".to_owned();
+    let warning = crate::artifacts::Warning {
+        error: Some(format!("KeyError: {}, at tick (raft.py:7)", "term ".repeat(15))),
+        ..crate::artifacts::Warning::new(crate::artifacts::WarningKind::DeadThread, vec![], 0, message)
+    };
+    failed.warnings.push(warning.sentence());
+    failed.run_dir().add_warning(warning).unwrap();
+    let text = text::brief(&failed);
+    assert!(text.lines().count() <= 12, "{text}");
+    assert!(text.lines().all(|line| line.chars().count() <= 100 || line.contains(&failed.dir)), "{text}");
+    for part in ["(raft.py:7)", "no write succeeded for 6.000 s", "without a read was 0.317 s"] {
+        assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
+    }
+    assert_eq!(text::result(&failed).matches("KeyError").count(), 1);
+}
+
+#[test]
 fn a_failed_set_up_prints_the_reason_and_no_metrics() {
     let mut failed = summary(RunVerdict::NotJudged, "Set-up failed: no lab.", vec![]);
     failed.exit = 13;

@@ -2,11 +2,14 @@
 
 use std::fmt::Write;
 
+use ordeal_history::display::counted;
+
 use super::repeat;
 use super::scope::{self, NEXT, Row};
 use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{
     Availability, Coverage, Diagnosis, Event, FaultSpan, Metric, Operations, Recurrence, RunResult, Summary,
+    Unavailability, Warning,
 };
 use crate::exit::Cause;
 use crate::node_id::NodeId;
@@ -20,6 +23,12 @@ pub use crate::compat::troubles;
 /// The size of the default summary.
 const LINES_MAX: usize = 12;
 const COLUMNS_MAX: usize = 100;
+/// The lines of a warning that has evidence, if there is room.
+const WARNING_LINES_MAX: usize = 3;
+/// The rows of a diagnosis that the further lines of warnings do not displace.
+const DIAGNOSIS_ROWS_MIN: usize = 2;
+/// The column in which the value of a row starts.
+const VALUE_COLUMN: usize = 15;
 /// A longer list of fault kinds is replaced by their number.
 const KINDS_COLUMNS_MAX: usize = 72;
 
@@ -32,7 +41,7 @@ pub fn brief(summary: &Summary) -> String {
     if completed + failed + unknown == 0 && summary.exit == Cause::SetUp.code() {
         return full(&run);
     }
-    let row = |label: &str, value: &str| wrap(&format!("  {label:<12} {value}"), 1).concat();
+    let row = |label: &str, value: &str| wrap_row(label, value, 1).concat();
     let verified: usize = summary.faults.iter().map(|count| count.verified).sum();
     let kinds = Vec::from_iter(run.verified_faults().iter().map(|count| count.kind.name));
     let mut kinds_text = format!("{verified} verified: {}", kinds.join(", "));
@@ -55,6 +64,7 @@ pub fn brief(summary: &Summary) -> String {
         "{completed} completed, {failed} failed, {unknown} unknown; p50 {p50:.1} ms, p99 {p99:.1} ms"
     );
     let mut rows = vec![Row::new("operations", operations), Row::new("faults", kinds_text)];
+    rows.extend(scope::outage(&run));
     let essential = |(label, value)| Row::new(label, value);
     // After a failure, its cause matters more than the coverage.
     let has_passed = run.diagnosis.is_none() && run.replay_at_speed_1().is_none();
@@ -78,9 +88,15 @@ pub fn brief(summary: &Summary) -> String {
         Some(first) => format!("{}: {}", outcome.title, full_stop(&in_one_line(first))),
         None => outcome.to_string(),
     };
-    let verdict = wrap(&verdict, 4);
-    let mut notes = Vec::from_iter(weak_rows(&run).iter().map(|(label, value)| row(label, value)));
+    let is_cut = wrap(&verdict, 5, 2).len() > 4;
+    let mut leads =
+        Vec::from_iter(run.diagnosis.iter().flat_map(|it| super::diagnosis::lead_rows(it, is_cut)));
+    let verdict = wrap(&verdict, 4, 2);
+    let mut notes = Vec::from_iter(promise_rows(&run).iter().map(|(label, value)| row(label, value)));
     notes.extend(run.other_problems().map(|problem| row("also", &in_one_line(problem))));
+    let first_detail = notes.len();
+    notes.extend(run.warning_details.iter().map(|warning| row("warning", &warning.sentence())));
+    notes.extend(weak_rows(&run).iter().map(|(label, value)| row(label, value)));
     notes.extend(
         summary.stopped.iter().map(|stop| row("stopped", &format!("at the first violation: {stop}"))),
     );
@@ -88,7 +104,9 @@ pub fn brief(summary: &Summary) -> String {
 
     // Problems and the reasons for a weak verdict matter more than the optional rows.
     let available = LINES_MAX - location.len() - verdict.len();
-    while rows.len() + speed.len() + notes.len() > available
+    let details = Vec::from_iter(run.warning_details.iter().map(Warning::sentence));
+    let further_lines: usize = details.iter().map(|it| wrap_row("", it, WARNING_LINES_MAX).len() - 1).sum();
+    while rows.len() + speed.len() + notes.len() + further_lines + leads.len() > available
         && let Some(lowest) = rows.iter().filter_map(|row| row.priority).min()
     {
         rows.retain(|row| row.priority != Some(lowest));
@@ -98,9 +116,26 @@ pub fn brief(summary: &Summary) -> String {
         speed.remove(0);
     }
     let space = available.saturating_sub(rows.len() + speed.len()).max(1);
+    // The leads to the cause take the lines that are left. The first also displaces notes without evidence.
+    let is_first_shown = space > notes.len().min(first_detail + details.len() + 1);
+    leads.truncate(space.saturating_sub(notes.len()).max(is_first_shown.into()));
+    let space = space - leads.len();
     if notes.len() > space {
         let hidden = notes.split_off(space - 1).len();
         notes.push(row("", &format!("and {hidden} more; see `ordeal show`")));
+    }
+    // A warning ends with its evidence, so it gets the lines that are left.
+    let reserved = if run.diagnosis.is_some() { DIAGNOSIS_ROWS_MIN.saturating_sub(leads.len()) } else { 0 };
+    let mut position = first_detail;
+    for sentence in &details {
+        let spare = space.saturating_sub(notes.len() + reserved);
+        if spare == 0 {
+            break;
+        }
+        let wrapped = wrap_row("warning", sentence, WARNING_LINES_MAX.min(1 + spare));
+        let next = position + wrapped.len();
+        notes.splice(position..=position, wrapped);
+        position = next;
     }
     let mut lines = Vec::new();
     let mut previous = "";
@@ -110,7 +145,8 @@ pub fn brief(summary: &Summary) -> String {
     }
     let diagnosis = run.diagnosis.iter().flat_map(diagnosis_rows).take(space - notes.len());
     let diagnosis = Vec::from_iter(diagnosis.map(|(label, value)| row(&label, &value)));
-    [lines, speed, location, notes, diagnosis, verdict].concat().join("\n") + "\n"
+    let leads = Vec::from_iter(leads.iter().map(|(label, value)| row(label, value)));
+    [lines, speed, location, notes, diagnosis, leads, verdict].concat().join("\n") + "\n"
 }
 
 /// The rows of a diagnosis for the default summary, the most useful first.
@@ -127,12 +163,26 @@ fn diagnosis_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
     rows
 }
 
-/// Returns the warnings, without those that the diagnosis or a weakness states.
+/// Returns the warnings, without those that have details and those that the diagnosis or a weakness states.
 fn warnings(run: &RunResult) -> impl Iterator<Item = &String> {
     let stated = run.diagnosis.as_ref().and_then(|diagnosis| Some(format!("{}: ", diagnosis.kinds.first()?)));
     let is_weakness = |warning: &String| run.weaknesses().iter().any(|weakness| weakness.reason == *warning);
-    let warnings = run.summary.warnings.iter().filter(move |warning| !is_weakness(warning));
+    let has_details =
+        |warning: &String| run.warning_details.iter().any(|detail| detail.sentence() == *warning);
+    let warnings =
+        run.summary.warnings.iter().filter(move |warning| !is_weakness(warning) && !has_details(warning));
     warnings.filter(move |warning| stated.as_ref().is_none_or(|start| !warning.starts_with(start)))
+}
+
+/// Names the promise that a history keeps although it failed without a fault, and its flag.
+fn promise_rows(run: &RunResult) -> Vec<(&'static str, String)> {
+    run.kept_promise().map_or_else(Vec::new, |kept| [NEXT, ""].into_iter().zip(kept.advice()).collect())
+}
+
+/// Returns the next steps for the report.
+pub(super) fn advice(run: &RunResult) -> Vec<String> {
+    let promise = run.kept_promise().map(|kept| kept.advice().join("; "));
+    promise.into_iter().chain(speed_advice(run)).collect()
 }
 
 /// Says why the run tested less than it might have.
@@ -150,7 +200,7 @@ fn weak_rows(run: &RunResult) -> Vec<(&'static str, String)> {
 }
 
 /// Suggests another speed, or a longer replay at speed 1.
-pub(super) fn speed_advice(run: &RunResult) -> Vec<String> {
+fn speed_advice(run: &RunResult) -> Vec<String> {
     let Coverage { speed, suggested_speed, weak, .. } = run.coverage.clone().unwrap_or_default();
     let speed = speed.unwrap_or_default();
     // After a partial replay, a row has the same command.
@@ -173,8 +223,12 @@ fn permitted(run: &RunResult) -> Vec<(&'static str, String)> {
     run.workload.iter().flat_map(|record| record.rows()).chain(disk).chain(roles).collect()
 }
 
-/// Breaks text at spaces into at most `lines_max` lines, marking a cut with an ellipsis.
-fn wrap(text: &str, lines_max: usize) -> Vec<String> {
+fn wrap_row(label: &str, value: &str, lines_max: usize) -> Vec<String> {
+    wrap(&format!("  {label:<12} {value}"), lines_max, VALUE_COLUMN)
+}
+
+/// Breaks text at spaces into at most `lines_max` lines, marking a cut with an ellipsis. Further lines are indented.
+fn wrap(text: &str, lines_max: usize, indent: usize) -> Vec<String> {
     let mut rest: Vec<char> =
         text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
     let mut lines = Vec::new();
@@ -187,7 +241,8 @@ fn wrap(text: &str, lines_max: usize) -> Vec<String> {
             return lines;
         }
         lines.push(line);
-        rest.insert(0, ' ');
+        let blanks = usize::from(rest[0] == ' ');
+        rest.splice(..blanks, std::iter::repeat_n(' ', indent));
     }
     lines.push(String::from_iter(rest));
     lines
@@ -206,7 +261,8 @@ fn full(run: &RunResult) -> String {
     let has_begun = !is_empty || summary.exit != Cause::SetUp.code();
     let mut text = if has_begun { numbers(run) } else { String::new() };
     let mut row = |label: &str, value: &str| _ = writeln!(text, "  {label:<12} {value}");
-    for (label, value) in [permitted(run), run.local_speed_rows(), weak_rows(run)].concat() {
+    for (label, value) in [permitted(run), run.local_speed_rows(), weak_rows(run), promise_rows(run)].concat()
+    {
         row(label, &value);
     }
     row("run", &summary.dir);
@@ -216,6 +272,12 @@ fn full(run: &RunResult) -> String {
     }
     for problem in run.other_problems() {
         row("also", &format!("exit code {}: {}", problem.cause.code(), problem.text.replace('\n', "\n  ")));
+    }
+    for warning in &run.warning_details {
+        row("warning", &warning.sentence());
+        for line in &warning.log {
+            row("", &format!("| {line}"));
+        }
     }
     for warning in warnings(run) {
         row("warning", warning);
@@ -265,8 +327,16 @@ fn numbers(run: &RunResult) -> String {
     row("longest gap", format!("{} without a completed operation", seconds(summary.gap_longest_ms)));
     let clock = if run.speed_rows().is_empty() { "" } else { " (real time)" };
     if let Some(availability) = &summary.availability {
-        for line in availability_by_kind(availability, &LoggedKinds::read(&run.dir)) {
+        let kinds = LoggedKinds::read(&run.dir);
+        let split = run.dir.read_split_availability();
+        for (worst, line) in
+            availability.worst_by_kind(&kinds).iter().zip(availability_by_kind(availability, &kinds))
+        {
             row("availability", line + clock);
+            if let Some(split) = &split {
+                let metrics = split.worst_of(worst.kind, &kinds);
+                row("", format!("writes: {}; reads: {}", waits(&metrics.writes), waits(&metrics.reads)));
+            }
         }
     }
     if let Some(stop) = &summary.stopped {
@@ -280,8 +350,13 @@ fn numbers(run: &RunResult) -> String {
     if summary.scenario.is_none() {
         row("recovery", recovery);
     }
-    row("checked", format!("{} keys in {}", summary.keys, seconds(summary.check_ms)));
+    row("checked", format!("{} in {}", counted(summary.keys, "key"), seconds(summary.check_ms)));
     text
+}
+
+/// Formats the two metrics that show an outage.
+fn waits(metrics: &Unavailability) -> String {
+    [Metric::Gap, Metric::Recover].map(|metric| format!("{metric} {}", metrics.words(metric))).join(", ")
 }
 
 /// Formats the worst metrics of each fault kind, one kind per line.

@@ -4,14 +4,16 @@
 //! [`perform`] drives it from a plan.
 //! Alongside the workload, [`nemesis`] injects faults and `monitor`
 //! checks what the nodes report. `recovery` checks that they work again after the faults, and `audit` that their
-//! data is durable. `assertions` collects their own checks, and `commands` stands in for clients. `observation` stores what
-//! they did, `states` counts their rare states, and `record` stores the schedule.
+//! data is durable. `end_state` warns of what is still wrong then. `assertions` collects their own checks, and `commands`
+//! stands in for clients. `observation` stores what they did, `states` counts their rare states, and `record` stores the
+//! schedule.
 
 pub(crate) mod amend;
 mod assertions;
 mod audit;
 mod capabilities;
 pub(crate) mod commands;
+mod end_state;
 mod fault_table;
 pub(crate) mod jobs;
 mod memory;
@@ -113,6 +115,8 @@ struct Run<'a> {
     /// The workload, and those that run beside it.
     workloads: Vec<Entry>,
     monitor: Monitor,
+    /// The kind of the first violation that was found in a history while it was recorded.
+    early_violation: OnceLock<String>,
     audit: Option<audit::Audit>,
     /// Present if they are the workload.
     jobs: Option<jobs::Jobs>,
@@ -182,6 +186,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         choice,
         workloads,
         monitor: Monitor::default(),
+        early_violation: OnceLock::new(),
         collector: OnceLock::new(),
         coverage: Mutex::new(Coverage { roles, speed, conditions, ..Coverage::default() }),
         executed_episodes: Mutex::default(),

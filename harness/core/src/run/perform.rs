@@ -1,7 +1,7 @@
 //! Drives a session from a plan: workload and faults, then healing, recovery and final reads.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use ordeal_history::Recorder;
@@ -24,8 +24,9 @@ use crate::system::NodeView;
 use crate::threads::Lock;
 use crate::units::millis;
 use crate::verdict::RunStats;
+use crate::workload::node_writes::NodeWrites;
 use crate::workload::registry::Entry;
-use crate::workload::{Clients, Load, Part};
+use crate::workload::{Clients, Load, Part, Stopped, Tally};
 
 /// How long a run that was interrupted waits for its cluster to recover.
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(10);
@@ -39,6 +40,8 @@ const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks between status requests.
 const TICKS_PER_VIEW: u32 = 5;
+/// How long the final reads may go unanswered in a cluster that is not known to serve.
+const UNRECOVERED_SILENCE_MAX: Duration = Duration::from_secs(4);
 /// The pause between probes.
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -112,14 +115,21 @@ impl Run<'_> {
         self.coverage.locked().roles_without_client_port = cluster.roles_without_client_port();
         let mut result = self.recovery(cluster, None, &is_interrupted).take_baseline();
         if result.is_ok() && !is_interrupted() {
-            result = self.with_effects(|| self.clients_and_faults(cluster, stats));
+            let mut writes = NodeWrites::default();
+            let test = || self.with_effects(|| self.clients_and_faults(cluster, stats, &mut writes));
+            result = self.with_interim_checks(test).and_then(|()| self.inspect_end_state(cluster, writes));
         }
         // A server may not shut down while the probes are connected.
         *self.recovery.locked() = Default::default();
         result
     }
 
-    fn clients_and_faults(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
+    fn clients_and_faults(
+        &self,
+        cluster: &Cluster,
+        stats: &mut RunStats,
+        writes: &mut NodeWrites,
+    ) -> anyhow::Result<()> {
         let (session, capabilities) = (&self.session, self.session.system.capabilities());
         let probes = capabilities.takes_probe_writes;
         // A signal to the harness may have stopped the nodes too, and they will not return.
@@ -153,7 +163,9 @@ impl Run<'_> {
         let watched = self.with_online_checker(cluster, checker, || self.under_load(cluster, &load));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
+        let node_writes = Arc::clone(&load.observers().node_writes);
         let stopped = cluster.waits.during("the last operations to end", || load.stop(&supervise_until_over));
+        *writes = std::mem::take(&mut node_writes.locked());
         // Commands may still be running, and their checker asks for progress itself.
         let needs_progress = (probes || self.spec.options.is_aimed()) && !capabilities.runs_commands;
         let has_error = stopped.is_err() || !matches!(watched, Ok(Ok(_))) || session.check_clients().is_err();
@@ -173,7 +185,12 @@ impl Run<'_> {
             }
             return Ok(());
         }
-        if !self.await_recovery(cluster, pending, stats, &supervise_until_over)? {
+        let is_serving = self.await_recovery(cluster, pending, stats, &supervise_until_over)?;
+        let was_cut_short = self.recovery.locked().was_cut_short();
+        if !is_serving {
+            if was_cut_short && !is_over() {
+                stats.keys_unread = self.read_unrecovered(cluster, stopped, &tally, &supervise_until_over)?;
+            }
             return Ok(());
         }
         self.transport.await_service(cluster, &supervise_until_over);
@@ -186,12 +203,33 @@ impl Run<'_> {
         if stats.keys_unread == 0 && !session.interrupt.is_requested() {
             session.complete_workload();
         }
-        if stats.keys_unread > 0 && self.must_serve(cluster) {
+        if stats.keys_unread > 0 && self.must_serve(cluster) && !was_cut_short {
             let unread = stats.keys_unread;
             session.report_unavailable(format!("{unread} keys could not be read at the end"));
         }
         self.compare_replicas(cluster);
         Ok(())
+    }
+
+    /// Makes the final reads although the cluster takes no writes, for as long as it answers them. They show whether a
+    /// violation has cost data. Returns the number of keys that were not read.
+    fn read_unrecovered(
+        &self,
+        cluster: &Cluster,
+        clients: Box<dyn Stopped>,
+        tally: &Tally,
+        is_over: &(dyn Fn() -> bool + Sync),
+    ) -> anyhow::Result<usize> {
+        self.session.phase("final reads")?;
+        let last_answer = Mutex::new((tally.counts().0, Instant::now()));
+        let give_up = || {
+            let (completed, since) = &mut *last_answer.locked();
+            if std::mem::replace(completed, tally.counts().0) != *completed {
+                *since = Instant::now();
+            }
+            since.elapsed() >= UNRECOVERED_SILENCE_MAX
+        };
+        cluster.waits.during("the final reads", || clients.finish(&|| give_up() || is_over()))
     }
 
     /// Starts the run's clock once the clients work, and injects the faults. Returns a change that is still to be undone.
@@ -297,7 +335,7 @@ impl Run<'_> {
     }
 
     /// Fetches the status of each node and passes it to the invariant monitor.
-    fn poll_status(&self, cluster: &Cluster) -> BTreeMap<NodeId, NodeView> {
+    pub(super) fn poll_status(&self, cluster: &Cluster) -> BTreeMap<NodeId, NodeView> {
         let views = cluster.views();
         views.values().for_each(|view| self.monitor.observe(&self.session, view));
         views
@@ -346,7 +384,9 @@ impl Run<'_> {
                 self.poll_status(cluster);
                 self.audit.iter().for_each(|audit| audit.calibrate(cluster));
             }
-            self.session.screen.progress(|| self.progress_line(start.elapsed(), clients));
+            self.session
+                .screen
+                .progress(|| self.noting_violation(self.progress_line(start.elapsed(), clients)));
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use ordeal_history::{Budget, Header, Recorder};
 
 use super::interrupt::Interrupt;
 use super::progress::{Screen, explain};
-use crate::artifacts::{Coverage, Event, EventLog, RunDir, Store, Summary};
+use crate::artifacts::{Coverage, Event, EventLog, RunDir, Store, Summary, Warning};
 use crate::cluster::{Cluster, ClusterConfig, Crash};
 use crate::exit::Cause;
 use crate::lab::Lab;
@@ -227,6 +227,13 @@ impl<'a> Session<'a> {
         if !problems.contains(&problem) {
             self.screen.say(&self.names.problem(&problem).text);
             problems.push(problem);
+        }
+    }
+
+    /// Records something that is wrong, but no reason for the run to fail.
+    pub(super) fn warn(&self, warning: Warning) {
+        if let Err(error) = self.dir.add_warning(warning) {
+            self.screen.say(&error.to_string());
         }
     }
 

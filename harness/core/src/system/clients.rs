@@ -94,6 +94,10 @@ impl Client for RoundRobin {
         self.clients.iter_mut().for_each(|(_, client)| client.set_paused(is_paused));
     }
 
+    fn next_node(&self) -> Option<NodeId> {
+        Some(self.clients[self.current].0)
+    }
+
     fn return_to_first_node(&mut self) -> bool {
         std::mem::replace(&mut self.current, self.first) != self.first
     }

@@ -14,6 +14,7 @@ pub(crate) mod maelstrom;
 pub(crate) mod sdk;
 mod signals;
 pub(crate) mod stack_trace;
+pub(crate) mod uncaught;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -3,10 +3,12 @@
 //! A shard counts as unavailable only while it has a request pending, or for up to [`PAUSE_NS_MAX`] after an
 //! unsuccessful one.
 
+pub(super) mod split;
+
 use std::collections::BTreeMap;
 
 use ordeal_client::wire::{ShardId, shard_of};
-use ordeal_history::{History, Outcome};
+use ordeal_history::{History, Operation, Outcome};
 
 use super::metrics::window_of;
 use crate::artifacts::{Event, FaultSpan, FaultUnavailability, Unavailability, Wait, spans};
@@ -73,13 +75,7 @@ impl RequestLog {
     /// Adds the operations of a history, which may cover only some of the keys.
     pub fn add(&mut self, history: &History, shards: u32) {
         for operation in &history.operations {
-            let ShardId(number) = shard_of(operation.key.as_bytes(), shards.max(1));
-            let shard = self.shards.entry(number).or_default();
-            shard.requests.push(Request {
-                called_ns: operation.invoked_ns,
-                ended_ns: operation.returned.as_ref().map_or(u64::MAX, |(ns, _)| *ns),
-                is_success: matches!(operation.returned, Some((_, Outcome::Ok(..)))),
-            });
+            self.add_operation(operation, shards);
         }
     }
 
@@ -100,6 +96,16 @@ impl RequestLog {
         let first_ns = requests().map(|request| request.called_ns).min().unwrap_or(0);
         let window = window_of(events, first_ns, requests().map(ends).max().unwrap_or(first_ns));
         self.around(&spans(events), window)
+    }
+
+    fn add_operation(&mut self, operation: &Operation, shards: u32) {
+        let ShardId(number) = shard_of(operation.key.as_bytes(), shards.max(1));
+        let shard = self.shards.entry(number).or_default();
+        shard.requests.push(Request {
+            called_ns: operation.invoked_ns,
+            ended_ns: operation.returned.as_ref().map_or(u64::MAX, |(ns, _)| *ns),
+            is_success: matches!(operation.returned, Some((_, Outcome::Ok(..)))),
+        });
     }
 
     /// Returns the metrics of the faults that began within a window, given in nanoseconds of the run.

@@ -2,9 +2,8 @@
 
 use ordeal_history::{Budget, History, Progress, Report, Verdict};
 
-use super::availability::RequestLog;
+use super::availability::{RequestLog, split};
 use super::check as words;
-use super::diagnosis;
 use super::history_check::HistoryCheck;
 use super::metrics::{Metrics, metrics, window};
 use super::requests::requests;
@@ -12,10 +11,11 @@ use super::require::{Required, check_limits};
 use super::stop::{self, SavedFile};
 use super::untested::no_effect_warning;
 use super::workload::{RunCheck, check_run};
+use super::{dead_threads, diagnosis, kept_promise};
 use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{
     Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Measure, RunDir, RunResult, RunVerdict,
-    SUMMARY_VERSION, StoreError, Summary, WireCounts, spans,
+    SUMMARY_VERSION, StoreError, Summary, Warning, WarningKind, WireCounts, spans,
 };
 use crate::exit::Cause;
 use crate::lab::LabKind;
@@ -122,7 +122,16 @@ pub(crate) fn conclude_run(
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
-    let check = check_run(dir, &spans(&events), budget, true, progress)?;
+    let mut check = check_run(dir, &spans(&events), budget, true, progress)?;
+    add_kept_promise(dir, &mut check, &spans(&events), budget);
+    let warnings = detailed_warnings(dir, &events);
+    // The wait was cut short for a violation. If the final check has not confirmed that, the run must not pass.
+    if let Some(cut) = warnings.iter().find(|warning| warning.kind == WarningKind::RecoveryCutShort)
+        && check.checked.report.verdict == Verdict::Valid
+        && !has(&problems, Cause::NotLinearizable)
+    {
+        problems.push(Problem::new(ProblemKind::Undecided, cut.sentence()));
+    }
     problems.extend(facts.causes.drain(..).map(|(cause, text)| Problem::of(cause, text)));
     // A full disk must not hide a finding.
     let workload_error = check.record.as_ref().and_then(|record| dir.write_workload(record).err());
@@ -157,9 +166,16 @@ pub(crate) fn conclude_run(
     if !checked.history.operations.is_empty() || !has(&problems, Cause::SetUp) {
         summary.warnings = run_warnings(checked, &required, &events, &summary.faults, &kinds);
     }
+    summary.warnings.splice(..0, warnings.iter().map(Warning::sentence));
     // Without the file, the problems are rebuilt from the findings.
     let _ = summary.set_problems(problems);
     summary.availability = unavailability.map(Availability::of);
+    if summary.availability.as_ref().is_some_and(|availability| availability.faults_count > 0)
+        && let Some(split) = split::of_run(dir, &checked.history, &events, plan.settings.shards)
+    {
+        // Without the file, only the metrics of all operations are shown.
+        let _ = dir.write_split_availability(&split);
+    }
     // Without the file, the diagnosis is computed when it is needed.
     let _ = diagnosis::of_run(&RunResult::of(&summary), Some(&check)).map(|it| dir.write_diagnosis(&it));
     let (history, report, kept) = (check.checked.history, check.checked.report, stop::saved_files(dir));
@@ -191,6 +207,25 @@ pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
         kept: stop::saved_files(dir),
         packets,
     })
+}
+
+/// After a violation that needs no fault, notes the strongest promise that the history keeps.
+fn add_kept_promise(dir: &RunDir, check: &mut RunCheck, spans: &[FaultSpan], budget: &Budget) {
+    if check.checked.report.verdict == Verdict::Invalid
+        && kept_promise::needs_no_fault(dir, &check.anomalies, spans)
+        && let Some(result) = check.record.as_mut().and_then(|record| record.result.as_mut())
+    {
+        result.strongest_kept = kept_promise::of_run(dir, result.history, budget);
+    }
+}
+
+/// Adds the warnings that the logs give to those that the run has stored, and returns all.
+fn detailed_warnings(dir: &RunDir, events: &[Event]) -> Vec<Warning> {
+    for warning in dead_threads::warnings(dir, events) {
+        // A warning must not change the result, even if the disk is full.
+        let _ = dir.add_warning(warning);
+    }
+    dir.read_warnings()
 }
 
 /// Returns the availability around each fault, or `None` for a scenario, whose clients do not run

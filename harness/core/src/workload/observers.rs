@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::level::{Demand, Level};
 use super::markers::Markers;
+use super::node_writes::NodeWrites;
 use super::pacer::{Pacer, Rationing};
 use super::relay::{Relay, ReplyLoss};
 use super::service::Service;
@@ -56,6 +57,7 @@ pub(crate) struct Observers {
     pub(super) tally: Arc<Tally>,
     pub(crate) traffic: Traffic,
     pub(crate) service: Service,
+    pub(crate) node_writes: Arc<Mutex<NodeWrites>>,
     pub(crate) pause: Arc<Pause>,
     pub(crate) markers: Arc<Mutex<Markers>>,
     /// Receives the acknowledgements.
@@ -206,7 +208,7 @@ impl Observers {
     ) {
         self.witness.get().inspect(|witness| witness.note_completed(op, completion));
         if completion.is_ok() {
-            self.service.note_success(op.is_write());
+            self.service.note_success(op.has_written(completion));
         }
         if self.throttle.is_some() && op.is_write() {
             self.traffic.note_ended(client, completion.is_ok());
@@ -259,6 +261,7 @@ impl Observers {
             tally: Arc::default(),
             traffic: Traffic::default(),
             service: Service::default(),
+            node_writes: Arc::default(),
             pause: Arc::default(),
             markers: Arc::clone(&part.setup.markers),
             hub: OnceLock::new(),

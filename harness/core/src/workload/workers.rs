@@ -339,7 +339,11 @@ impl Worker {
             self.observers.note_sent(self.number, &op, self.role.node());
             self.has_dequeued |= op.f == "dequeue";
             let sent = Instant::now();
+            let asked = self.role.node().or(self.client.next_node());
             let completion = self.invoke_once(&op)?;
+            if let Some(node) = asked {
+                self.observers.node_writes.locked().note(node, &op, &completion, Instant::now());
+            }
             self.observers.note_latency(&op, &completion, sent);
             let node = self.client.node().or(self.role.node());
             self.observers.note_completed(self.number, &op, &completion, node);

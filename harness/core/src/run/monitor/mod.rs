@@ -1,10 +1,11 @@
 //! Checks that run alongside the workload.
 
 pub(super) mod diagnostics;
+mod interim;
 pub(crate) mod invariants;
+pub(super) mod leaders;
 pub(super) mod online;
 
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use super::session::Session;
@@ -14,6 +15,7 @@ use crate::node_id::NodeId;
 use crate::system::NodeView;
 use crate::threads::Lock;
 use invariants::InvariantMonitor;
+use leaders::{Excess, Leaders};
 
 /// Receives every status that the run fetches from a node. Checks invariants and logs leader changes.
 #[derive(Default)]
@@ -24,8 +26,7 @@ pub(super) struct Monitor {
 #[derive(Default)]
 struct State {
     invariants: InvariantMonitor,
-    /// The term in which a node leads a group, according to its last status.
-    claims: BTreeMap<(u32, NodeId), u64>,
+    leaders: Leaders,
 }
 
 impl Monitor {
@@ -35,13 +36,17 @@ impl Monitor {
             state.invariants.note(view);
         }
         for of in &view.groups {
-            if !of.leads {
-                state.claims.remove(&(of.group, node));
-            } else if state.claims.insert((of.group, node), of.term) != Some(of.term) {
-                let event = Event::Leader { at_ns: session.now_ns(), group: of.group, term: of.term, node };
+            let at_ns = session.now_ns();
+            if state.leaders.note(node, of, at_ns) {
+                let event = Event::Leader { at_ns, group: of.group, term: of.term, node };
                 session.report_error(session.events.write(&event).map_err(Into::into));
             }
         }
+    }
+
+    /// See [`Leaders::excesses`].
+    pub(super) fn leader_excesses(&self, nodes: &[NodeId], first_fault_ns: u64, now_ns: u64) -> Vec<Excess> {
+        self.state.locked().leaders.excesses(nodes, first_fault_ns, now_ns)
     }
 
     pub(super) fn violations(&self) -> Vec<String> {

@@ -129,6 +129,7 @@ impl Run<'_> {
     /// Freezes all nodes, collects diagnostics, and stops the run.
     fn halt(&self, cluster: &Cluster, finding: &Finding) -> Result<(), StoreError> {
         let found_ns = self.session.now_ns();
+        let _ = self.early_violation.set(finding.what.to_owned());
         let frozen = cluster.freeze();
         let frozen_ns = self.session.now_ns();
         let stop = Stop {

@@ -3,7 +3,7 @@
 //!
 //! The check injects nothing, because an election or a restart cures most stuck nodes. It waits for as long as anything
 //! gets better. `probes` observes the nodes, `baseline` notes what they do at first, and `abilities` compares the two.
-//! `known` ends the wait early for a failure that a night has already confirmed.
+//! `known` ends the wait early for a failure that a night has already confirmed, and after a violation.
 
 mod abilities;
 mod baseline;
@@ -26,8 +26,8 @@ use crate::threads::Lock;
 use crate::units::nanos;
 use crate::workload::Observers;
 use abilities::{Abilities, Ability};
-pub(super) use probes::client_setup;
 use probes::{Probes, Survey};
+pub(super) use probes::{WRITE_KEY, client_setup};
 pub(super) use stall::{STARVED_SHARE_MAX, StallClock, Times, Usage};
 
 /// A cluster is stuck if nothing gets better for the longest of this time, so many failovers and so many starts.
@@ -52,6 +52,8 @@ pub(super) struct Recovery {
     pids: BTreeMap<NodeId, i32>,
     /// Whether the cluster has been found to take no writes.
     is_down: bool,
+    /// Whether a wait was ended because of a violation. The cluster may merely have been slow.
+    was_cut_short: bool,
 }
 
 /// One use of the check.
@@ -66,6 +68,16 @@ pub(super) struct Check<'a> {
     since: Instant,
     /// How long the faults lasted. Retries back off, so reconnecting may take as long.
     outage: Duration,
+}
+
+impl Recovery {
+    pub(super) fn is_down(&self) -> bool {
+        self.is_down
+    }
+
+    pub(super) fn was_cut_short(&self) -> bool {
+        self.was_cut_short
+    }
 }
 
 impl Run<'_> {
@@ -165,7 +177,9 @@ impl Check<'_> {
                 let cores = std::thread::available_parallelism().map_or(1, usize::from);
                 return self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));
             }
-            if self.abandon_if_known(&missing, stall, limit) {
+            if self.abandon_if_known(&missing, stall, limit)
+                || self.abandon_after_violation(&missing, stall, began.elapsed())
+            {
                 return self.survey.takes_writes;
             }
             if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
@@ -332,22 +346,28 @@ impl Check<'_> {
             return;
         }
         self.clients.iter().for_each(|clients| clients.trickle(true));
-        let is_cause = |ability: Ability| self.survey.takes_writes || ability <= Ability::ReportsStatus;
-        let line = match missing.iter().find(|(_, ability)| is_cause(**ability)) {
+        let line = match self.obstacle(missing) {
             Some((node, ability)) => {
-                format!("waiting for {}, which {}", self.run.session.names.label(*node), ability.lack())
+                format!("waiting for {}, which {}", self.run.session.names.label(node), ability.lack())
             }
             None => "waiting for the cluster to take writes".to_owned(),
         };
+        let limit = self.wait_after_violation(missing).map_or(limit, |wait| wait.min(limit));
         let (stall, limit) = (stall.as_secs(), limit.as_secs());
         let is_starved = self.survey.progress.elapsed().as_secs() > stall + LONG_WAIT.as_secs();
         let starved = if is_starved { ", not counting waits for a processor" } else { "" };
         let line = format!("{line} ({stall} of at most {limit} s without progress{starved})");
         // Until then, another thread shows the progress.
         if self.run.session.stop.is_set() {
-            self.run.session.screen.progress(|| line.clone());
+            self.run.session.screen.progress(|| self.run.noting_violation(line.clone()));
         }
         *self.run.waiting_for.locked() = Some(line);
+    }
+
+    /// Returns the first node for which the check waits, or `None` if it waits only for the cluster to take writes.
+    fn obstacle(&self, missing: &BTreeMap<NodeId, Ability>) -> Option<(NodeId, Ability)> {
+        let is_cause = |ability: Ability| self.survey.takes_writes || ability <= Ability::ReportsStatus;
+        missing.iter().map(|(&node, &ability)| (node, ability)).find(|(_, ability)| is_cause(*ability))
     }
 
     /// Short timeouts notice a recovery sooner, but a slow answer is an answer too.
