@@ -38,7 +38,7 @@ pub(super) fn page(root: &Root, mut entries: Vec<Entry>, request: &Request) -> R
         body,
         "<form action='/'><p class=bar><span id=count>{} of {}</span><span class=fill></span>\
          <button>compare two checked runs</button></p>\
-         <table class=results><thead><tr><th><th>started<th>system<th>verdict<th>result<tbody>",
+         <table class=results><thead><tr><th><span class=unseen>compare</span><th>started<th>system<th>verdict<th>result<tbody>",
         entries.len(),
         counted(all, "result"),
     );

@@ -18,7 +18,7 @@ pub(super) fn page(title: &str, links: &str, body: &str) -> Response {
     let html = format!(
         "<!doctype html>\n<html lang=en><meta charset=utf-8>\
          <meta name=viewport content='width=device-width,initial-scale=1'>\
-         <title>{title}</title><style>{COMMON_STYLE}</style><header><h1>{title}</h1></header>\n{body}</html>\n"
+         <title>{title}</title><style>{COMMON_STYLE}</style><main><header><h1>{title}</h1></header>\n{body}</main></html>\n"
     );
     Response::page(Trust::Drawn, with_links(&html, links))
 }
@@ -41,7 +41,7 @@ pub(super) fn links(root: &Root, dir: &Path) -> String {
     links
 }
 
-/// Puts links before the heading of a page, which is the first thing in its body.
+/// Puts links before the heading of a page, which is the first thing that it shows.
 pub(super) fn with_links(html: &str, links: &str) -> String {
     let nav = format!("<style>{STYLE}</style><nav><a href='/'>all results</a>{links}</nav><header");
     html.replacen("<header", &nav, 1)

@@ -47,7 +47,7 @@ pub(super) fn draw(out: &mut String, steps: &[Step], end: &str) -> fmt::Result {
     let (width, height) = (right + END_WIDTH, TOP + labels.len() * LANE_HEIGHT);
     write!(
         out,
-        "<div class=lanes><svg role=img aria-label='The calls in their order' viewBox='0 0 {width} {height}' \
+        "<div class=lanes tabindex=0><svg role=img aria-label='The calls in their order' viewBox='0 0 {width} {height}' \
          style='max-width:{}px;min-width:{}px'>",
         width * 5 / 4,
         width * 3 / 4

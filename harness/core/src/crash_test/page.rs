@@ -36,7 +36,7 @@ fn write_page(out: &mut String, summary: &Summary, timelines: &Timelines) -> fmt
         "<!doctype html>\n<html lang=en><meta charset=utf-8>\
          <meta name=viewport content='width=device-width,initial-scale=1'>{GENERATOR}\
          <title>Crash test, {headline}</title><style>{STYLE}{}</style>\n\
-         <header class={class}><h1>Crash test, {headline}</h1></header><dl>",
+         <main><header class={class}><h1>Crash test, {headline}</h1></header><dl>",
         include_str!("page.css")
     )?;
     for (name, value) in summary.facts() {
@@ -75,7 +75,7 @@ fn write_page(out: &mut String, summary: &Summary, timelines: &Timelines) -> fmt
     write_names(out, ("Files that were never synced", unsynced), summary.never_synced.iter())?;
     let untried = "The budget ended before a crash at these points.";
     write_names(out, ("Classes that were not tried", untried), summary.classes.untried.iter())?;
-    writeln!(out, "<p class=dim>Also as <a href=result.json>JSON</a>.</html>")
+    writeln!(out, "<p class=dim>Also as <a href=result.json>JSON</a>.</main></html>")
 }
 
 fn write_finding(out: &mut String, number: usize, finding: &Finding) -> fmt::Result {

@@ -52,7 +52,7 @@ fn draw_cycle(page: &mut String, anomaly: &Anomaly, origins: &Origins) {
     markup::note(page, &sentence);
     let _ = writeln!(
         page,
-        "<div class=\"wide\">{}<g class=\"cycle\">{}</g></svg></div>",
+        "<div class=\"wide\" tabindex=\"0\">{}<g class=\"cycle\">{}</g></svg></div>",
         open(column.y + 4.0, &sentence),
         column.svg
     );

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::bands::Band;
-use super::explorer::{DATA_ID, FILTER, PLOTS, TABLE, VALUES};
+use super::explorer::{self, DATA_ID, FILTER, PLOTS, TABLE, VALUES};
 use super::listing::Listing;
 use super::page::{END, Heading};
 use super::table::Context;
@@ -44,9 +44,11 @@ pub fn page(dir: &RunDir) -> anyhow::Result<String> {
         &mut page,
         &format!("{} · {nodes}-node cluster, {clients} clients, workload {workload}", dir.name()),
     );
-    page += &format!("{FRAME}<div id=\"explorer\">{FILTER}{PLOTS}{VALUES}{TABLE}</div>\n");
+    let upper = format!("{FRAME}<div class=\"toolbar\">{FILTER}</div>");
+    explorer::frame(&mut page, &upper, &[PLOTS, TABLE, VALUES].concat());
     markup::data(&mut page, "live-data", &progress);
-    markup::interactive(&mut page, "", DATA_ID, &history, &script::bundle(&[script::VIEWS, script::LIVE]));
+    markup::data(&mut page, DATA_ID, &history);
+    script::write(&mut page, &[script::STATE, script::VIEWS, script::LIVE]);
     Ok(page + END)
 }
 

@@ -1,4 +1,4 @@
-//! Embeds the logs of a run, with the script of the pane that shows them.
+//! Embeds the logs of a run, for the pane that `logs/pane.js` draws.
 //!
 //! A page has room for only part of a large log. It keeps the lines nearest to those that the diagnosis points at.
 
@@ -10,9 +10,6 @@ use super::escape::head;
 use super::markup;
 use crate::artifacts::{Diagnosis, LogLine, RunDir};
 use crate::plan::NodeNames;
-
-const FRAME: &str = include_str!("logs/frame.html");
-const SCRIPT: &str = include_str!("logs/pane.js");
 
 /// The text that a page embeds. A nightly keeps the pages of many runs, so one without a failure has less.
 const BYTES_MAX: usize = 8 << 20;
@@ -52,7 +49,7 @@ struct Columns {
     start: u64,
 }
 
-/// Writes the pane. The diagnosis already has the names. `filter` rewrites each line before it is shortened.
+/// Writes the data of the pane. The diagnosis already has the names. `filter` rewrites each line before it is shortened.
 pub(super) fn section(
     page: &mut String,
     dir: &RunDir,
@@ -76,7 +73,7 @@ pub(super) fn section(
         columns.text.push(line.text);
     }
     columns.start = diagnosis.map_or(0, |diagnosis| diagnosis.from_ns / 1_000);
-    markup::interactive(page, FRAME, "log-data", &columns, SCRIPT);
+    markup::data(page, "log-data", &columns);
 }
 
 /// Returns the lines that fit, in order, and whether any after the last of them were left out.

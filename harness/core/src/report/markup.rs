@@ -70,7 +70,7 @@ pub(super) fn table<const N: usize>(
 
 /// Like [`table`], with any number of columns.
 pub(super) fn grid(page: &mut String, columns: &[String], rows: impl Iterator<Item = impl AsRef<[String]>>) {
-    let header = String::from_iter(columns.iter().map(|name| format!("<th>{}</th>", cell(name))));
+    let header = String::from_iter(columns.iter().map(|name| header_cell(name)));
     let _ = writeln!(page, "<table><thead><tr>{header}</tr></thead><tbody>");
     for row in rows {
         let cells = String::from_iter(row.as_ref().iter().map(|text| format!("<td>{}</td>", cell(text))));
@@ -79,11 +79,9 @@ pub(super) fn grid(page: &mut String, columns: &[String], rows: impl Iterator<It
     page.push_str("</tbody></table>\n");
 }
 
-/// Writes our own `frame` and `script` as they are, and the `data` that the script reads from the element `id`.
-pub(super) fn interactive(page: &mut String, frame: &str, id: &str, data: &impl Serialize, script: &str) {
-    page.push_str(frame);
-    self::data(page, id, data);
-    let _ = writeln!(page, "<script>\n{script}</script>");
+/// Returns the top cell of a column. An empty one is no header, which a screen reader would announce.
+pub(super) fn header_cell(name: &str) -> String {
+    if name.is_empty() { "<td></td>".to_owned() } else { format!("<th>{}</th>", cell(name)) }
 }
 
 /// Writes data for a script, as the element `id`.

@@ -1,7 +1,7 @@
 //! Reports: a summary for the terminal ([`text`], with `scope`), and `report.html`, a single file that needs no network.
 //!
 //! `page` assembles the HTML from sections. `diagnosis`, `counterexample` and `cycle` explain a failure, and `run`,
-//! `availability` and `stopped` describe a run, with the command in `repeat`. `explorer` adds the interactive views, which
+//! `availability` and `stopped` describe a run, with the command in `repeat`. `explorer` lays out the timeline and the panes, which
 //! the modules in `script/` draw from the data that `timeline`, `lanes`, `leaders`, `logs` and `messages` embed. `live` has
 //! those views for a run in progress, and `compare` sets two runs side by side.
 //!
@@ -46,6 +46,7 @@ mod svg;
 pub(crate) mod table;
 pub mod text;
 mod timeline;
+mod warnings;
 
 pub use entry::{call_text, result_text};
 pub use page::{CheckedHistory, GENERATOR, analysis_page, html, html_of_file};

@@ -1,7 +1,7 @@
 //! Assembles `report.html`, for a run or for a history file that was checked by itself.
 //!
-//! A page answers the reader's questions in order: first the verdict, then the counterexample, the whole
-//! history, and the details. It is built in one string: [`Heading::begin`] opens the document, each section
+//! A page answers the reader's questions in order: first the verdict, then the timeline, and below it the
+//! cause and the details, each in a pane. It is built in one string: [`Heading::begin`] opens the document, each section
 //! appends its HTML, and [`END`] closes it.
 //!
 //! This file has the frame of every page. [`of_run`] and [`of_file`] choose the sections and their order, and
@@ -21,11 +21,11 @@ use crate::verdict::full_stop;
 pub const GENERATOR: &str = "<meta name=\"generator\" content=\"ordeal\">";
 
 /// The style sheet of all reports.
-pub const STYLE: &str = include_str!("style.css");
+pub const STYLE: &str = concat!(include_str!("style.css"), include_str!("screen.css"));
 /// Tells the reports of this release from earlier ones, which `ordeal serve` draws again.
-pub const PAGE_VERSION: &str = "<meta name=\"ordeal-page\" content=\"2\">";
+pub const PAGE_VERSION: &str = "<meta name=\"ordeal-page\" content=\"3\">";
 /// Closes the document that [`Heading::begin`] opens.
-pub(super) const END: &str = "</body></html>\n";
+pub(super) const END: &str = "</main></body></html>\n";
 
 /// The banner at the top of a page.
 pub(super) struct Heading {
@@ -84,7 +84,7 @@ impl Heading {
         format!(
             "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
              <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">{GENERATOR}{PAGE_VERSION}\
-             <title>{}: {verdict}</title><style>{STYLE}</style></head><body>\n\
+             <title>{}: {verdict}</title><style>{STYLE}</style></head><body><main>\n\
              <header class=\"{class}\"><h1>{sign}{}</h1><p class=\"lead\">{}</p></header>\n",
             cell(name),
             full_stop(verdict).trim_end_matches('.'),

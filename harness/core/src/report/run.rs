@@ -36,7 +36,7 @@ pub(super) fn settings(page: &mut String, run: &RunResult) {
     };
     let _ = writeln!(
         page,
-        "<p class=\"dim\">{} · {network} · {}-node cluster, {} · seed {} · exit code {} · <a href=\"./\">files</a><br>{}</p>",
+        "<div class=\"about\"><p class=\"dim\">{} · {network} · {}-node cluster, {} · seed {} · exit code {} · <a href=\"./\">files</a> · {}</p>",
         cell(&summary.system),
         settings.nodes,
         cell(&load),
@@ -54,16 +54,7 @@ pub(super) fn settings(page: &mut String, run: &RunResult) {
     for (label, value) in run.local_speed_rows() {
         let _ = writeln!(page, "<p><b>{label}:</b> {}</p>", cell(&value));
     }
-}
-
-/// Lists the findings that the headline does not state, and the warnings.
-pub(super) fn warnings(page: &mut String, run: &RunResult) {
-    let mut lines =
-        Vec::from_iter(run.weaknesses().iter().map(|it| format!("weak: {}; try {}", it.reason, it.hint)));
-    lines.extend(super::text::speed_advice(run));
-    lines.extend(run.other_problems().map(|it| format!("{} (exit code {})", it.text, it.cause.code())));
-    lines.extend(run.summary.warnings.iter().cloned());
-    markup::list(page, "Warnings", &lines);
+    page.push_str("</div>\n");
 }
 
 pub(super) fn metrics(page: &mut String, run: &RunResult) {

@@ -13,9 +13,12 @@ macro_rules! modules {
     ($($name:literal),*) => { &[$(($name, include_str!(concat!("script/", $name)))),*] };
 }
 
-/// The modules that all views share.
-const COMMON: &[Module] =
-    modules!["dom.js", "history.js", "filter-syntax.js", "filter.js", "state.js", "address.js"];
+/// The modules of every page.
+const COMMON: &[Module] = modules!["dom.js", "panes.js"];
+pub(super) const LOGS: &[Module] = &[("logs", include_str!("logs/pane.js"))];
+/// The history and the selection, which the modules below need.
+pub(super) const STATE: &[Module] =
+    modules!["history.js", "filter-syntax.js", "filter.js", "state.js", "address.js"];
 /// The views of the operations that also work while a run is in progress.
 pub(super) const VIEWS: &[Module] =
     modules!["filter-bar.js", "chart.js", "series.js", "plots.js", "errors.js", "values.js", "table.js"];
@@ -33,23 +36,23 @@ pub(super) const TIMELINE: &[Module] = &[(
     ),
 )];
 
-/// Returns a script that runs the modules in order, and defines no globals.
-pub(super) fn bundle(groups: &[&[Module]]) -> String {
-    let mut script = "(() => {\n'use strict';\nconst modules = {};\n".to_owned();
+/// Writes a script that runs the modules in order, and defines no globals.
+pub(super) fn write(page: &mut String, groups: &[&[Module]]) {
+    page.push_str("<script>\n(() => {\n'use strict';\nconst modules = {};\n");
     for (name, text) in COMMON.iter().chain(groups.iter().copied().flatten()) {
-        let _ = writeln!(script, "modules[\"./{name}\"] = (() => {{");
+        let _ = writeln!(page, "modules[\"./{name}\"] = (() => {{");
         let mut exports = Vec::new();
         for line in text.lines() {
             if let Some((names, path)) = line.strip_prefix("import ").and_then(|it| it.split_once(" from ")) {
-                let _ = writeln!(script, "const {names} = modules[{}];", path.trim_end_matches(';'));
+                let _ = writeln!(page, "const {names} = modules[{}];", path.trim_end_matches(';'));
             } else if let Some(declaration) = line.strip_prefix("export ") {
                 exports.extend(declaration.split([' ', '(']).nth(1));
-                let _ = writeln!(script, "{declaration}");
+                let _ = writeln!(page, "{declaration}");
             } else {
-                let _ = writeln!(script, "{line}");
+                let _ = writeln!(page, "{line}");
             }
         }
-        let _ = writeln!(script, "return {{ {} }};\n}})();", exports.join(", "));
+        let _ = writeln!(page, "return {{ {} }};\n}})();", exports.join(", "));
     }
-    script + "})();\n"
+    page.push_str("})();\n</script>\n");
 }

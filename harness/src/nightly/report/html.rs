@@ -49,7 +49,7 @@ impl Report {
             "<!doctype html>\n<html lang=en><meta charset=utf-8>\
              <meta name=viewport content='width=device-width,initial-scale=1'>\
              <title>Ordeal nightly. {headline}</title><style>{COMMON_STYLE}{STYLE}</style>\n\
-             <header class={class}><h1>{headline}</h1><p class=dim>Ordeal nightly, started {}, exit code {}</p>",
+             <main><header class={class}><h1>{headline}</h1><p class=dim>Ordeal nightly, started {}, exit code {}</p>",
             night.started, night.exit
         )?;
         for notice in self.notices() {
@@ -77,7 +77,7 @@ impl Report {
                 "<p class=dim>Also as <a href=report.json>JSON</a> and <a href=summary.md>Markdown</a>.",
             );
         }
-        writeln!(out, "</html>")
+        writeln!(out, "</main></html>")
     }
 
     fn write_changes(&self, out: &mut String) -> fmt::Result {
@@ -234,7 +234,11 @@ fn links(out: &mut String, root: &str, title: &str, links: &[Link]) -> fmt::Resu
 
 /// The cells are HTML.
 fn table(out: &mut String, id: &str, columns: &str, rows: impl Iterator<Item = Vec<String>>) -> fmt::Result {
-    writeln!(out, "<div class=wide><table id={id}><thead><tr><th>{}<tbody>", columns.replace(',', "<th>"))?;
+    writeln!(
+        out,
+        "<div class=wide tabindex=0><table id={id}><thead><tr><th>{}<tbody>",
+        columns.replace(',', "<th>")
+    )?;
     for cells in rows {
         writeln!(out, "<tr><td>{}", cells.join("<td>"))?;
     }

@@ -1,9 +1,10 @@
 // The log pane. Only the rows in view are elements, so its cost does not depend on the number of lines.
 // It follows the timeline's `timeline-range` events, and sends `log-cursor` events. Their times are nanoseconds.
-(() => {
-"use strict";
-const byId = (id) => document.getElementById(id);
-const log = JSON.parse(byId("log-data").textContent);
+
+import { byId, embedded, firstWhere } from "./dom.js";
+import { openPane } from "./panes.js";
+
+const log = embedded("log-data");
 const [pane, view, space, rows, box] = ["pane", "view", "space", "rows", "search"].map((name) => byId(`log-${name}`));
 const ROW = 18;
 const count = log.text.length;
@@ -21,17 +22,6 @@ let isMatch = new Uint8Array(count);
 let chosen = -1;
 let range = [-Infinity, Infinity];
 const lineOf = (entry) => (entry < 0 ? ~entry : entry);
-
-// Returns the first index in 0..length at which `test` holds. It must hold from then on.
-function firstWhere(length, test) {
-  let low = 0;
-  for (let high = length; low < high; ) {
-    const middle = (low + high) >> 1;
-    if (test(middle)) high = middle;
-    else low = middle + 1;
-  }
-  return low;
-}
 
 function filter() {
   const top = lineOf(shown[Math.floor(view.scrollTop / ROW)] ?? 0);
@@ -96,6 +86,14 @@ function choose(line, scrolls) {
   if (log.at[chosen] >= 0) dispatchEvent(new CustomEvent("log-cursor", { detail: log.at[chosen] * 1e3 }));
 }
 const lineAt = (micros) => firstWhere(count, (line) => timeOf(line) >= micros);
+// Chooses the line above or below the chosen one, or the top line if that one is out of view.
+function step(by) {
+  const top = Math.floor(view.scrollTop / ROW);
+  let place = shown.indexOf(chosen);
+  place = chosen >= 0 && place >= top && place <= top + view.clientHeight / ROW ? place + by : top;
+  if (shown[place] < 0) place += by;
+  if (shown[place] >= 0) choose(shown[place], true);
+}
 function findNext(by) {
   if (matches.length === 0) return;
   const from = chosen >= 0 ? chosen : Number(pane.dataset.top) - 1;
@@ -118,8 +116,12 @@ view.addEventListener("scroll", render);
 box.addEventListener("input", filter);
 byId("log-only").addEventListener("change", filter);
 box.addEventListener("keydown", (event) => event.key === "Enter" && findNext(event.shiftKey ? -1 : 1));
-// The timeline's keys must not fire while the pane has the focus.
-pane.addEventListener("keydown", (event) => event.stopPropagation());
+view.addEventListener("keydown", (event) => {
+  if (event.key !== "ArrowUp" && event.key !== "ArrowDown") return;
+  event.preventDefault();
+  step(event.key === "ArrowUp" ? -1 : 1);
+});
+new ResizeObserver(render).observe(view);
 
 for (const link of document.querySelectorAll("[data-log-rare],[data-log-at]")) {
   link.addEventListener("click", (event) => {
@@ -129,7 +131,9 @@ for (const link of document.querySelectorAll("[data-log-rare],[data-log-at]")) {
     hiddenSources.forEach((source) => sourceButtons[source].click());
     filter();
     choose(logRare === undefined ? lineAt(Number(logAt)) : (log.rare[logRare] ?? 0), true);
-    pane.scrollIntoView({ block: "end" });
+    openPane(pane);
+    view.focus({ preventScroll: true });
+    pane.scrollIntoView({ block: "nearest" });
   });
 }
 addEventListener("timeline-range", ({ detail: { from, until, focus } }) => {
@@ -142,4 +146,3 @@ pane.hidden = false;
 filter();
 if (hasTimes) scrollToLine(lineAt(log.start), 2);
 pane.dataset.lines = count;
-})();

@@ -13,11 +13,12 @@ use crate::plan::seconds;
 use crate::report::bands::Band;
 use crate::report::counterexample::Counterexample;
 use crate::report::entry::Entry;
-use crate::report::explorer::Explorer;
+use crate::report::explorer::{Explorer, pane};
 use crate::report::listing::{FileListing, entries};
 use crate::report::markup;
 use crate::report::table::Context;
 use crate::report::timeline::TimelineData;
+use crate::report::warnings::Warnings;
 use crate::verdict::{self, full_stop, run_verdict};
 
 /// A checked key-value history from a file.
@@ -99,11 +100,14 @@ fn key_value_page(of: &CheckedHistory<'_>, origins: Origins) -> String {
         _ => full_stop(&report.sentence()),
     };
     let mut page = Heading::new(verdict, true, false).begin(name, &sentence);
-    file_summary(&mut page, name, report.counts, report.elapsed_ms, of.warnings);
+    file_summary(&mut page, name, report.counts, report.elapsed_ms);
     let context = Context { bands: Band::of_notes(of.notes), origins, ..Context::default() };
     let timeline_data = TimelineData { context, ..key_value_timeline(history, report, &anomalies) };
-    drawings(&mut page, timeline_data, None, Explorer::default());
-    guarantees(&mut page, history, report, &anomalies, report.anomalies.len());
+    let mut explorer = Explorer { warnings: Warnings::of_file(of.warnings), ..Explorer::default() };
+    pane(&mut explorer.details, "guarantees", "Guarantees", |pane| {
+        guarantees(pane, history, report, &anomalies, report.anomalies.len());
+    });
+    drawings(&mut page, timeline_data, None, explorer);
     page + END
 }
 
@@ -123,26 +127,24 @@ fn model_page(
         heading.verdict = analysis.verdict.to_string();
     }
     let mut page = heading.begin(name, &full_stop(&analysis.sentence));
-    file_summary(&mut page, name, analysis.counts, analysis.elapsed_ms, &analysis.warnings);
+    file_summary(&mut page, name, analysis.counts, analysis.elapsed_ms);
     let timeline_data = TimelineData {
         entries,
         counterexamples: Vec::from_iter(Counterexample::of_analysis(analysis)),
         context: Context { bands: Band::of_notes(notes), origins, ..Context::default() },
         ..TimelineData::default()
     };
-    drawings(&mut page, timeline_data, isolation, Explorer::default());
+    let explorer = Explorer { warnings: Warnings::of_file(&analysis.warnings), ..Explorer::default() };
+    drawings(&mut page, timeline_data, isolation, explorer);
     page + END
 }
 
-/// Writes the counts of a file, and the warnings about it.
-///
-/// The warnings come early, since they may say that the times are made up, or that the initial value is wrong.
-fn file_summary(page: &mut String, name: &str, counts: Counts, elapsed_ms: u64, warnings: &[String]) {
+/// Writes the counts of a file.
+fn file_summary(page: &mut String, name: &str, counts: Counts, elapsed_ms: u64) {
     let Counts { operations, ok, failed, unknown, .. } = counts;
     let outcomes = format!("{ok} ok, {failed} failed, {unknown} unknown");
     markup::note(
         page,
         &format!("{name} · {operations} operations: {outcomes} · checked in {}", seconds(elapsed_ms)),
     );
-    markup::foldable(page, "Warnings", warnings.len(), |page| markup::items(page, warnings, warnings.len()));
 }

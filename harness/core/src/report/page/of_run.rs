@@ -8,16 +8,16 @@ use ordeal_history::models::ModelKind;
 
 use super::sections::{drawings, guarantees, key_value_timeline};
 use super::{END, Heading, HeadingStyle};
-use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{AnomalyRecord, Coverage, Diagnosis, FaultSpan, RunResult, RunVerdict, spans};
 use crate::exit::Cause;
 use crate::report::bands::Band;
 use crate::report::counterexample::Counterexample;
-use crate::report::explorer::Explorer;
+use crate::report::explorer::{Explorer, pane};
 use crate::report::leaders::Leadership;
 use crate::report::listing::entries;
 use crate::report::messages::{self, Messages};
 use crate::report::timeline::{Mark, TimelineData};
+use crate::report::warnings::Warnings;
 use crate::report::{assertions, availability, diagnosis, lanes, logs, markup, run, stopped};
 use crate::verdict::histories::{self, RunHistory};
 use crate::verdict::{self, Concluded};
@@ -56,17 +56,17 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     run::settings(&mut page, &result);
 
     // What went wrong.
+    let mut explorer = Explorer { warnings: Warnings::of_run(&result, filter), ..Explorer::default() };
     if let Some(coverage) = coverage {
-        assertions::failures(&mut page, coverage);
+        assertions::failures(&mut explorer.cause, coverage);
     }
     let diagnosis = filtered_diagnosis(&result, filter);
     if let Some(diagnosis) = &diagnosis {
-        diagnosis::section(&mut page, diagnosis);
+        diagnosis::section(&mut explorer.cause, diagnosis);
     }
 
-    // The logs. Their pane appears further down, among the views of the history.
-    let mut explorer = Explorer::default();
-    logs::section(&mut explorer.logs, dir, &names, diagnosis.as_ref(), filter);
+    // The logs.
+    logs::section(&mut explorer.log_data, dir, &names, diagnosis.as_ref(), filter);
     if is_routed {
         messages::logs(&mut page, dir, summary.settings.nodes);
     }
@@ -89,21 +89,24 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     data.context.names = names.clone();
     data.workers = Some(if is_routed { clients.max(summary.settings.nodes) } else { clients });
     explorer.messages = Messages::of_run(dir, &names, messages_focus_ns, around_ns);
-    drawings(&mut page, data, drawn.isolation.as_ref(), explorer);
 
     // The details.
-    run::warnings(&mut page, &result);
-    run::metrics(&mut page, &result);
+    let panes = &mut explorer.details;
+    pane(panes, "faults", "Faults", |pane| {
+        run::faults(pane, &spans, &named_events);
+        availability::table(pane, summary.availability.as_ref(), &spans, dir, speed_factor(&result));
+    });
+    pane(panes, "metrics", "Metrics", |pane| run::metrics(pane, &result));
     if let Some(coverage) = coverage {
-        run::coverage(&mut page, coverage);
+        pane(panes, "coverage", "Coverage", |pane| run::coverage(pane, coverage));
     }
     if drawn.isolation.is_none() && drawn.has_key_verdicts(of) {
-        guarantees(&mut page, &of.history, &of.report, &summary.anomalies, summary.anomalies_count);
+        pane(panes, "guarantees", "Guarantees", |pane| {
+            guarantees(pane, &of.history, &of.report, &summary.anomalies, summary.anomalies_count);
+        });
     }
-    stopped::section(&mut page, summary.stopped.as_ref(), &of.kept);
-    let kinds = LoggedKinds::read(&summary.run_dir());
-    availability::table(&mut page, summary.availability.as_ref(), &spans, &kinds, speed_factor(&result));
-    run::faults(&mut page, &spans, &named_events);
+    pane(panes, "stopped", "Stopped", |pane| stopped::section(pane, summary.stopped.as_ref(), &of.kept));
+    drawings(&mut page, data, drawn.isolation.as_ref(), explorer);
     page + END
 }
 

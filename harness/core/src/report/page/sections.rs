@@ -38,8 +38,8 @@ pub(super) fn key_value_timeline<'a>(
 
 /// Writes the counterexample and the views of the history.
 ///
-/// An isolation anomaly is drawn as a cycle of dependencies, above the views. Any other counterexample is listed
-/// among the views. Without either, a note names the anomalies that the isolation level allows, if any were found.
+/// An isolation anomaly is drawn as a cycle of dependencies, and any other counterexample is listed. Without either,
+/// a note names the anomalies that the isolation level allows, if any were found.
 pub(super) fn drawings(
     page: &mut String,
     mut data: TimelineData<'_>,
@@ -50,7 +50,7 @@ pub(super) fn drawings(
         && let [first, others @ ..] = isolation.anomalies.as_slice()
     {
         data.counterexamples = isolation.anomalies.iter().map(Counterexample::of_anomaly).collect();
-        cycle::section(page, first, &data.context.origins);
+        cycle::section(&mut explorer.proof, first, &data.context.origins);
         cycle::others(&mut explorer.proof, others, &data.context.origins);
     } else if let Some(first) = data.counterexamples.first() {
         first.section(&mut explorer.proof, &data.entries, &data.context);
@@ -79,7 +79,7 @@ pub(super) fn guarantees(
     // The table: linearizability, and then the weaker guarantees.
     let linearizability = match report.verdict {
         Verdict::Valid => ["linearizability", "✓ holds", ""],
-        Verdict::Invalid => ["linearizability", "✗ violated", "the counterexample above"],
+        Verdict::Invalid => ["linearizability", "✗ violated", "see the counterexample"],
         Verdict::Unknown => ["linearizability", "? unknown", ""],
     };
     let mut rows = vec![linearizability.map(str::to_owned)];

@@ -1,7 +1,9 @@
 // Keeps the state in the fragment of the page's address, so that a link shows the same moment:
-// `#where=f:cas&zoom=12.5s..13s&op=57&anomaly=2&by=node&sort=-took&values=k7`.
+// `#where=f:cas&zoom=12.5s..13s&op=57&anomaly=2&by=node&sort=-took&values=k7&pane=log-pane`.
+// A fragment without `=` is an anchor, such as `#log-pane`.
 
 import { durations } from "./filter-syntax.js";
+import { firstId, openId, openPane } from "./panes.js";
 import { emit, on, setFilter, state } from "./state.js";
 
 /** Browsers limit how often a page may change its address, and a drag changes the zoom in every frame. */
@@ -21,6 +23,15 @@ function read() {
   state.chosen = history.id.indexOf(Number(fields.get("op") ?? NaN));
   state.anomaly = anomaly in history.culprits ? anomaly : 0;
   state.options = { by: fields.get("by") ?? "", sort: fields.get("sort") ?? "", values: fields.get("values") ?? "" };
+  if (location.hash.includes("=")) openPane(document.getElementById(fields.get("pane") ?? impliedPane()));
+}
+
+/** Returns the pane of an address that names none: that of the view whose option it sets. */
+function impliedPane() {
+  const { by, sort, values } = state.options;
+  if (sort) return "operations";
+  if (values) return "values";
+  return by ? "plots" : "";
 }
 
 function write() {
@@ -31,20 +42,24 @@ function write() {
     op: chosen >= 0 ? String(history.id[chosen]) : "",
     anomaly: anomaly > 0 ? String(anomaly + 1) : "",
     ...state.options,
+    pane: openId() === (impliedPane() || firstId()) ? "" : openId(),
   };
   const given = new URLSearchParams(Object.entries(fields).filter(([, value]) => value !== ""));
   const fragment = given.toString().replaceAll("%3A", ":").replaceAll("%2C", ",");
   if (fragment !== location.hash.slice(1)) window.history.replaceState(null, "", `#${fragment}`);
 }
 
-read();
-on(["filter", "choice", "view"], () => {
+function writeSoon() {
   clearTimeout(timer);
   timer = setTimeout(write, DELAY_MS);
-});
+}
+
+read();
+on(["filter", "choice", "view"], writeSoon);
+addEventListener("pane-opened", writeSoon);
 addEventListener("hashchange", () => {
-  // Other fragments name sections.
   if (location.hash.length > 1 && !location.hash.includes("=")) return;
+  openPane(document.getElementById(firstId()));
   read();
   emit("address");
 });

@@ -41,7 +41,7 @@ export class Chart {
     const ratio = devicePixelRatio;
     this.from = from;
     this.until = until;
-    this.width = Math.max(320, canvas.parentElement?.clientWidth ?? 0);
+    this.width = Math.max(240, canvas.parentElement?.clientWidth ?? 0);
     this.right = this.width - RIGHT;
     canvas.style.height = `${height}px`;
     canvas.width = Math.round(this.width * ratio);

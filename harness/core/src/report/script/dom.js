@@ -58,6 +58,34 @@ export function toggle(label, isOn, action) {
 }
 
 /**
+ * Redraws the content of an element. If one of its buttons has the focus, its successor gets it.
+ * @param {Element} parent
+ * @param {...(string | Node)} content
+ */
+export function refill(parent, ...content) {
+  const before = [...parent.querySelectorAll("button")];
+  const place = before.findIndex((each) => each === document.activeElement);
+  parent.replaceChildren(...content);
+  if (place < 0) return;
+  // Buttons may have been added above it, so its label counts first.
+  const after = [...parent.querySelectorAll("button")];
+  const isSame = (/** @type {Element | undefined} */ each) => each?.textContent === before[place].textContent;
+  const successor = isSame(after[place]) ? after[place] : (after.find(isSame) ?? after[place] ?? after.at(-1));
+  successor?.focus({ preventScroll: true });
+}
+
+/**
+ * Scrolls `box` just enough to show an element in it. Unlike `scrollIntoView`, it moves nothing else, so it opens no pane.
+ * @param {Element} box
+ * @param {Element | null} inside
+ */
+export function scrollWithin(box, inside) {
+  if (!inside) return;
+  const [frame, wanted] = [box.getBoundingClientRect(), inside.getBoundingClientRect()];
+  box.scrollTop += Math.min(wanted.top - frame.top, Math.max(0, Math.ceil(wanted.bottom - frame.bottom)));
+}
+
+/**
  * Returns a colour of the current theme.
  * @param {string} name
  */

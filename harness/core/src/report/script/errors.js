@@ -1,7 +1,7 @@
 // Counts the errors of the selected operations by reason. A strip under each shows when it occurred.
 
 import { Chart, LEFT, filteredTimes } from "./chart.js";
-import { button, byId, color, element, grouped } from "./dom.js";
+import { button, byId, color, element, grouped, refill } from "./dom.js";
 import { quoted } from "./filter-syntax.js";
 import { OUTCOMES, OUTCOME_COLORS } from "./history.js";
 import { on, state, toggleTerm } from "./state.js";
@@ -74,7 +74,7 @@ function draw() {
   const summary = all.length === 0 ? "None of the selected operations had an error." : `${count} operations did not succeed.`;
   byId("errors").hidden = state.history.data.reasons.length === 0;
   byId("error-status").textContent = all.length > 0 && state.history.isSample ? `About ${summary}` : summary;
-  byId("error-rows").replaceChildren(...rows);
+  refill(byId("error-rows"), ...rows);
   rows.forEach((each, index) => drawStrip(/** @type {HTMLElement} */ (each.lastChild), shown[index], index === rows.length - 1));
   const more = `${all.length - shown.length} more reasons`;
   if (shown.length === all.length) return;

@@ -1,6 +1,6 @@
-// The box in which the filter is typed, with its count, its help, and buttons that lead to the views.
+// The box in which the filter is typed, with its count and its help.
 
-import { button, byId, element, grouped, inputById, shortened } from "./dom.js";
+import { button, byId, grouped, inputById, shortened } from "./dom.js";
 import { quoted } from "./filter-syntax.js";
 import { on, setFilter, state, toggleTerm } from "./state.js";
 
@@ -49,20 +49,21 @@ function showExamples() {
   byId("filter-examples").replaceChildren(...buttons);
 }
 
-function showJumps() {
-  const sections = [...document.querySelectorAll("#explorer [data-jump]:not([hidden])")];
-  const jumps = sections.map((section) => button(section.getAttribute("data-jump") ?? "", () => section.scrollIntoView(), "link"));
-  byId("jumps").replaceChildren(element("span", "dim", "go to"), ...jumps);
+/** @param {boolean} isShown */
+function showHelp(isShown) {
+  help.hidden = !isShown;
+  byId("filter-help-button").setAttribute("aria-expanded", String(isShown));
+  if (isShown) showExamples();
 }
 
 box.addEventListener("input", () => setFilter(box.value));
-byId("filter-help-button").addEventListener("click", () => {
-  help.hidden = !help.hidden;
-  byId("filter-help-button").setAttribute("aria-expanded", String(!help.hidden));
-  showExamples();
+byId("filter-help-button").addEventListener("click", () => showHelp(help.hidden !== false));
+// The timeline takes the same key to clear its selection.
+addEventListener("keydown", (event) => {
+  if (event.key !== "Escape" || help.hidden) return;
+  event.stopImmediatePropagation();
+  showHelp(false);
 });
 on(["filter"], showStatus);
-// The other views show their sections later in this script.
-queueMicrotask(showJumps);
 byId("filter-bar").hidden = false;
 showStatus();

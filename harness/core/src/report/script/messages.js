@@ -1,7 +1,7 @@
 // Draws messages as a sequence diagram that follows the timeline: a column for each participant, and time running
 // downwards. Messages come in bursts, so each gets a row of its own instead of a position proportional to its time.
 
-import { button, byId, embedded, firstWhere, grouped, inputById, shortened, toggle } from "./dom.js";
+import { button, byId, embedded, firstWhere, grouped, inputById, refill, shortened, toggle } from "./dom.js";
 import { on, state, subject } from "./state.js";
 
 /**
@@ -72,7 +72,7 @@ function filter() {
       filter();
     }),
   );
-  byId("message-kinds").replaceChildren(...toggles);
+  refill(byId("message-kinds"), ...toggles);
   draw();
 }
 
@@ -161,5 +161,6 @@ addEventListener("timeline-range", (event) => {
 on(["choice", "paint", "address"], filter);
 if (heartbeats.parentElement) heartbeats.parentElement.hidden = log.heartbeats.length === 0;
 related.checked = log.title !== "Packets" && log.around === null;
+byId("messages-tab").textContent = log.title;
 byId("messages").hidden = false;
 filter();

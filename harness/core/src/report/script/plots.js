@@ -1,7 +1,7 @@
 // Plots the latency and the throughput of the selected operations, below the faults, and tabulates each series.
 
 import { Chart, LEFT, bandKinds, bandsHeight, filteredTimes } from "./chart.js";
-import { button, byId, color, element, grouped, toggle } from "./dom.js";
+import { button, byId, color, element, grouped, refill, toggle } from "./dom.js";
 import { quoted } from "./filter-syntax.js";
 import { OUTCOMES, roundUp } from "./history.js";
 import { SPLITS, seriesOf } from "./series.js";
@@ -11,8 +11,8 @@ import { emit, on, setOption, state, toggleTerm } from "./state.js";
 /** @typedef {ReturnType<typeof seriesOf>} Plotted */
 
 const TITLE = 40;
-const LATENCY_HEIGHT = 170;
-const RATE_HEIGHT = 120;
+const LATENCY_HEIGHT = 140;
+const RATE_HEIGHT = 100;
 /** Points are snapped to a grid of this many pixels, which bounds their number. */
 const GRID = 3;
 const HINT = "Point at a time for its faults and rates. Click to move the timeline and the logs there.";
@@ -51,7 +51,7 @@ function draw() {
   /** @type {Record<string, boolean>} */
   const hasSeveral = { f: history.data.functions.length > 1, node: history.data.nodes.length > 1 };
   const splits = [...SPLITS].filter(([field]) => field === split || hasSeveral[field] !== false);
-  byId("splits").replaceChildren(...splits.map(([field, name]) => toggle(`by ${name}`, field === split, () => setOption("by", field))));
+  refill(byId("splits"), ...splits.map(([field, name]) => toggle(`by ${name}`, field === split, () => setOption("by", field))));
   tabulate(plotted.series, split);
   showZoom();
 }
@@ -138,7 +138,7 @@ function tabulate(series, split) {
     const figures = [...each.counts.map(grouped), ...each.latencies.map((ns) => (Number.isNaN(ns) ? "-" : state.history.span(ns)))];
     return element("tr", "", element("td", "", swatch, name), ...figures.map((text) => element("td", "", text)));
   });
-  byId("series").replaceChildren(element("tr", "", ...header.map((text) => element("th", "", text))), ...rows);
+  refill(byId("series"), element("tr", "", ...header.map((text) => element("th", "", text))), ...rows);
 }
 
 /** @type {(left: number, right: number) => void} */

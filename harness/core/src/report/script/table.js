@@ -1,7 +1,8 @@
 // Lists the selected operations, a page at a time, sorted by any column.
 
-import { button, byId, element, grouped, shortened } from "./dom.js";
+import { button, byId, element, grouped, refill, scrollWithin, shortened } from "./dom.js";
 import { OUTCOMES } from "./history.js";
+import { showTimeline } from "./panes.js";
 import { on, reveal, setOption, state } from "./state.js";
 
 /** @import { History } from "./history.js" */
@@ -85,14 +86,13 @@ function draw() {
   first = Math.max(0, Math.min(first, listed.length - 1));
   const rows = [...listed.slice(first, first + PAGE_ROWS)].map((op) => {
     const cells = columns.map(({ name, text }) => element("td", name.replaceAll(" ", "-"), shortened(text(op), CELL_CHARS)));
-    const showTimeline = () => document.getElementById("picture")?.scrollIntoView();
     cells[0].replaceChildren(button(columns[0].text(op), showTimeline, "link"));
     const row = element("tr", `${OUTCOMES[history.ops.status[op]]}${op === chosen ? " chosen" : ""}`, ...cells);
     row.addEventListener("click", () => reveal(op));
     return row;
   });
-  table.tHead?.replaceChildren(element("tr", "", ...columns.map(headerCell)));
-  table.tBodies[0].replaceChildren(...rows);
+  if (table.tHead) refill(table.tHead, element("tr", "", ...columns.map(headerCell)));
+  refill(table.tBodies[0], ...rows);
   const range = `${grouped(first + 1)} to ${grouped(first + rows.length)} of ${grouped(listed.length)}`;
   byId("table-status").textContent = listed.length > 0 ? range : "No operation matches the filter.";
 }
@@ -101,6 +101,10 @@ function draw() {
 function turnTo(row) {
   first = Math.floor(Math.max(0, Math.min(row, listed.length - 1)) / PAGE_ROWS) * PAGE_ROWS;
   draw();
+}
+
+function showChosen() {
+  scrollWithin(byId("operations"), table.querySelector(".chosen"));
 }
 
 function refresh() {
@@ -118,6 +122,10 @@ byId("pager").append(
 );
 on(["filter"], refresh);
 on(["view", "address"], () => listedFor !== `${state.options.sort} ${state.query}` && refresh());
-on(["choice", "address"], () => turnTo(listed.includes(state.chosen) ? listed.indexOf(state.chosen) : first));
+on(["choice", "address"], () => {
+  turnTo(listed.includes(state.chosen) ? listed.indexOf(state.chosen) : first);
+  showChosen();
+});
 byId("operations").hidden = false;
 refresh();
+requestAnimationFrame(showChosen);

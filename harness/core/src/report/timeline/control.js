@@ -2,15 +2,19 @@
 
 const panel = document.getElementById("panel");
 const helpBox = document.getElementById("picture-help");
+const helpButton = document.querySelector("[data-do=help]");
+const PANEL_HINT = "Point at an operation or a fault for details. Click an operation to select it, or press the period key. The wheel zooms, and over the names it scrolls.";
 const keyButton = document.querySelector("[data-do=key]");
 
 function updatePanel() {
-  panel.replaceChildren();
+  const content = [];
   const op = view.hovered >= 0 ? view.hovered : state.chosen;
-  if (view.band) describeBand(view.band);
-  else if (op >= 0) describeOperation(op);
-  if (view.part >= 0) describePart(failing[view.part]);
-  else if (!view.band && op < 0) panel.append(element("p", "dim", "Point at an operation or a fault for details. Click an operation to select it. After a click, the wheel zooms."));
+  if (view.band) content.push(describeBand(view.band));
+  else if (op >= 0) content.push(describeOperation(op));
+  if (view.part >= 0) content.push(...describePart(failing[view.part]));
+  if (content.length === 0) content.push(element("p", "dim", PANEL_HINT));
+  refill(panel, ...content);
+  scrollWithin(panel, panel.querySelector(".details, .shows"));
   const keys = subjectKeys();
   keyButton.hidden = keys.length === 0;
   keyButton.textContent = keys.length > 1 ? "only these keys" : "only this key";
@@ -20,32 +24,32 @@ const subjectKeys = () => (subject() < 0 ? [] : history.keysOf(subject()).map((k
 function describeBand(band) {
   const name = band.term === undefined ? band.name : `leader: ${termName(band)}`;
   const until = band.until === null ? "the end" : `${moment(band.until)}, for ${span(band.until - band.from)}`;
-  panel.append(element("div", "details", element("h4", "", name), element("p", "dim", `From ${moment(band.from)} to ${until}.`)));
+  return element("div", "details", element("h3", "", name), element("p", "dim", `From ${moment(band.from)} to ${until}.`));
 }
 function describePart(part) {
   const count = failing.length > 1 ? ` (${view.part + 1} of ${failing.length})` : "";
-  panel.append(element("h3", "", part.title + count));
+  const content = [element("h3", "problem", part.title + count)];
   // The sentence of the first one is the headline of the page.
-  if (view.part > 0) panel.append(element("p", "sentence", part.sentence));
+  if (view.part > 0) content.push(element("p", "sentence", part.sentence));
   const list = element("ul", "few");
   const tint = tints(part);
   for (const op of pinned) {
-    const item = element("li", op === part.shows ? "shows" : "");
+    const item = button("", () => choose(op));
     const mark = element("i", "tint");
     mark.style.background = tint.get(valueOf(op));
     const isFree = part.open.includes(id[op]) ? ", whether or not it took effect" : "";
     const when = isOpen(op) ? `${moment(at[op])}, outcome unknown` : `${moment(at[op])} to ${moment(end[op])}`;
     item.append(mark, element("b", "", `#${id[op]} c${columns.client[op]} ${callText(op)} ${resultText(op)}`),
-      element("div", "dim", [when + isFree, history.node(op), history.origin(op)].filter(Boolean).join(", ")));
-    item.addEventListener("click", () => choose(op));
-    list.append(item);
+      element("span", "dim", [when + isFree, history.node(op), history.origin(op)].filter(Boolean).join(", ")));
+    list.append(element("li", op === part.shows ? "shows" : "", item));
   }
-  panel.append(list);
+  content.push(list);
   if (part.reasons.length > 0) {
     const reasons = element("ul", "reasons");
     for (const reason of part.reasons) reasons.append(element("li", "", reason));
-    panel.append(element("h4", "", "Proof"), reasons);
+    content.push(element("h4", "", "Proof"), reasons);
   }
+  return content;
 }
 function describeOperation(op) {
   const table = element("table", "operation");
@@ -62,7 +66,7 @@ function describeOperation(op) {
   if (columns.point[op] >= 0) row("linearized at", moment(at[op] + columns.point[op], 6));
   row("node", term("node", history.node(op)));
   row("faults", history.faultsOf(op).join(", "));
-  panel.append(element("div", "details", element("h4", "", view.hovered >= 0 ? "Under the pointer" : "Selected"), table));
+  return element("div", "details", element("h3", "", view.hovered >= 0 ? "Under the pointer" : "Selected"), table);
 }
 
 function choose(op) {
@@ -108,9 +112,10 @@ on(["cursor"], () => {
   announce((view.cursor = state.cursor));
 });
 
-// The wheel scrolls over the lane names, and zooms elsewhere. Until the timeline is clicked, it scrolls the page.
+// The wheel scrolls over the lane names, and zooms elsewhere. A page that scrolls keeps it until the timeline is clicked.
 canvas.addEventListener("wheel", (event) => {
-  if (document.activeElement !== canvas && !event.ctrlKey && !event.shiftKey) return;
+  const doesPageScroll = document.documentElement.scrollHeight > innerHeight;
+  if (doesPageScroll && document.activeElement !== canvas && !event.ctrlKey && !event.shiftKey) return;
   event.preventDefault();
   const isOverNames = event.offsetX < LEFT;
   if (isOverNames || event.altKey) return scrollTo(view.scroll + event.deltaY);
@@ -188,6 +193,10 @@ on(["paint"], () => {
 });
 const isDark = () => document.documentElement.dataset.theme === "dark" ||
   (!document.documentElement.dataset.theme && matchMedia("(prefers-color-scheme: dark)").matches);
+function showHelp(isShown) {
+  helpBox.hidden = !isShown;
+  helpButton.setAttribute("aria-expanded", String(isShown));
+}
 const actions = {
   failing: () => showPart(Math.max(view.part, 0)),
   next: () => showPart(view.part + 1),
@@ -197,7 +206,7 @@ const actions = {
   whole: () => whole(),
   key: () => subjectKeys().length > 0 && toggleTerm("key", subjectKeys().join()),
   theme: () => setTheme(isDark() ? "light" : "dark"),
-  help: () => (helpBox.hidden = !helpBox.hidden),
+  help: () => showHelp(helpBox.hidden),
 };
 for (const each of document.querySelectorAll("[data-do]")) each.addEventListener("click", () => actions[each.dataset.do]());
 
@@ -211,7 +220,7 @@ addEventListener("click", (event) => {
   if (!band) return;
   event.preventDefault();
   zoomToBand(band);
-  figure.scrollIntoView();
+  showTimeline();
 });
 
 const keys = {
@@ -221,11 +230,24 @@ const keys = {
   Home: () => setRange(-marginNs(), view.until - view.from - marginNs()),
   End: () => setRange(length + marginNs() - (view.until - view.from), length + marginNs()),
   n: actions.next, p: actions.previous, g: actions.failing, k: actions.key, t: actions.theme, "?": actions.help,
-  "/": () => box.focus(),
-  Escape: () => { helpBox.hidden = true; view.focus = false; setChosen(-1); pin([]); updatePanel(); redraw(); },
+  ".": () => findNext(1), ",": () => findNext(-1),
+  "/": () => { showTimeline(); box.focus(); },
+  Escape: () => (helpBox.hidden ? clearSelection() : showHelp(false)),
 };
+for (let digit = 1; digit <= 9; digit++) keys[digit] = () => focusTab(digit - 1);
+function clearSelection() {
+  view.focus = false;
+  setChosen(-1);
+  pin([]);
+  updatePanel();
+  redraw();
+}
 addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || !keys[event.key] || event.target.matches("input, select")) return;
+  // Speech input types characters, so the reader can turn those shortcuts off.
+  if (event.key.length === 1 && !document.getElementById("shortcuts").checked) return;
+  // The keys that scroll belong to the part that has the focus.
+  if (/^(Arrow|Home|End)/.test(event.key) && event.target.closest("#panes, #tab-bar, #panel")) return;
   // If all lanes fit, these keys scroll the page.
   if ((event.key === "ArrowUp" || event.key === "ArrowDown") && scrollMax() === 0) return;
   event.preventDefault();

@@ -1,7 +1,8 @@
 // What the timeline derives from the history: its lanes and its counterexamples.
 
-import { button, element } from "./dom.js";
+import { button, element, refill, scrollWithin } from "./dom.js";
 import { quoted } from "./filter-syntax.js";
+import { focusTab, showTimeline } from "./panes.js";
 import { emit, hasTerm, on, setChosen, state, subject, toggleTerm } from "./state.js";
 
 const { history } = state;

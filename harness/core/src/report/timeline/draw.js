@@ -1,6 +1,7 @@
 // Draws the canvas. The cost depends on the view only: at most one operation is drawn per pixel of a lane.
 
-const MAP = 44;
+const MAP = 30;
+const MAP_GAP = 4;
 const FONT = "12px system-ui, sans-serif";
 let colors = {};
 let density;
@@ -37,7 +38,7 @@ function draw() {
   drawChosen(pen);
   pen.restore();
   drawHeads(pen);
-  source.nodeLanes.forEach((node, row) => drawNode(pen, node, nodesTop() + row * BAND));
+  source.nodeLanes.forEach((node, row) => drawNode(pen, node, nodesTop() + row * view.row));
   pen.fillStyle = colors.fail;
   for (const mark of source.marks) pen.fillRect(x(mark.at) - 1, AXIS - 4, 2, view.height);
   pen.fillStyle = colors.found;
@@ -47,6 +48,7 @@ function draw() {
   drawScrollbar(pen);
   drawMap();
   Object.assign(figure.dataset, { drawn: counts.drawn, marks: counts.marks, pointsDrawn: counts.points });
+  figure.dataset.pinnedInView = pinned.filter((op, row) => y(row) >= top() - 1 && y(row + 1) <= view.height).map((op) => id[op]).join(" ");
   figure.dataset.laneNames = lanes.slice(first, until).map(laneName).join(" ");
 }
 
@@ -64,33 +66,38 @@ function drawTicks(pen) {
 }
 
 const bandUntil = (band) => band.until ?? length + marginNs();
+// Overlapping faults of one colour are shaded once, so that the operations keep their contrast.
 function drawShades(pen) {
-  for (const band of bands) {
-    const [left, right] = [x(band.from), x(bandUntil(band))];
-    if (!band.isFault || right < LEFT || left > view.width) continue;
-    pen.globalAlpha = 0.07;
-    pen.fillStyle = colors[band.color];
-    pen.fillRect(left, AXIS, Math.max(right - left, 1), view.height);
-    pen.globalAlpha = 1;
+  const visible = bands.filter((band) => band.isFault && band.from <= view.until && bandUntil(band) >= view.from);
+  pen.globalAlpha = 0.07;
+  for (const [color, alike] of Map.groupBy(visible, (band) => band.color)) {
+    pen.beginPath();
+    for (const band of alike) {
+      const [left, right] = [Math.max(x(band.from), 0), Math.min(x(bandUntil(band)), view.width)];
+      pen.rect(left, AXIS, Math.max(right - left, 1), view.height);
+    }
+    pen.fillStyle = colors[color];
+    pen.fill();
   }
+  pen.globalAlpha = 1;
 }
 function head(pen, left, right, py, color, label) {
   if (right < LEFT || left > view.width) return;
   const [from, until] = [Math.max(left, LEFT), Math.min(right, view.width)];
   // Opaque, so that it hides the label of an overlapping band.
   pen.fillStyle = colors.card;
-  pen.fillRect(from - 1, py, until - from + 1, BAND);
+  pen.fillRect(from - 1, py, until - from + 1, view.row);
   pen.globalAlpha = 0.42;
   pen.fillStyle = color;
-  pen.fillRect(from, py + 1, Math.max(until - from, 1.5), BAND - 3);
+  pen.fillRect(from, py + 1, Math.max(until - from, 1.5), view.row - 2);
   pen.globalAlpha = 1;
   if (until - from < 26) return;
   pen.save();
   pen.beginPath();
-  pen.rect(from, py, until - from - 3, BAND);
+  pen.rect(from, py, until - from - 3, view.row);
   pen.clip();
   pen.fillStyle = colors.fg;
-  pen.fillText(label, from + 5, py + BAND / 2);
+  pen.fillText(label, from + 5, py + view.row / 2);
   pen.restore();
 }
 const termName = ({ name, term }) => (term > 0 ? `${name} · term ${term}` : name);
@@ -99,12 +106,12 @@ function drawHeads(pen) {
   pen.fillRect(LEFT, AXIS, view.width, top() - AXIS - 4);
   for (const band of bands) {
     const row = visibleKinds.indexOf(band.kind);
-    if (row >= 0) head(pen, x(band.from), x(bandUntil(band)), AXIS + row * BAND, colors[band.color], band.name);
+    if (row >= 0) head(pen, x(band.from), x(bandUntil(band)), AXIS + row * view.row, colors[band.color], band.name);
   }
   for (const lead of source.leaders) {
     const row = visibleKinds.length + groups.indexOf(lead.group);
     const color = colors[`v${(Number(lead.node.replace(/\D/g, "")) + 5) % 6}`];
-    head(pen, x(lead.from), x(bandUntil(lead)), AXIS + row * BAND, color, termName(lead));
+    head(pen, x(lead.from), x(bandUntil(lead)), AXIS + row * view.row, color, termName(lead));
   }
 }
 
@@ -112,14 +119,14 @@ function drawHeads(pen) {
 function drawNode(pen, node, py) {
   const place = (ns) => (ns === null ? view.width : x(ns - history.base));
   pen.fillStyle = colors.dim;
-  pen.fillRect(LEFT, py + BAND / 2 - 1, view.width, 1);
+  pen.fillRect(LEFT, py + view.row / 2 - 1, view.width, 1);
   const color = { leader: colors.ok, down: colors.fail, paused: colors.pause, disk: colors.fault };
   for (const { state, label, from, until } of node.spans) head(pen, place(from), place(until), py, color[state], label);
   node.marks.forEach(([ns, label], at) => {
     const px = place(ns);
     if (px < LEFT || px > view.width) return;
     pen.fillStyle = colors.fg;
-    pen.fillRect(px, py + BAND - 7, 1, 5);
+    pen.fillRect(px, py + view.row - 7, 1, 5);
     const room = place(node.marks[at + 1]?.[0] ?? null) - px;
     if (view.until - view.from > 2e9 || room < pen.measureText(label).width + 12) return;
     head(pen, px + 3, px + pen.measureText(label).width + 12, py, colors.rule, label);
@@ -131,15 +138,15 @@ function drawNames(pen, first, until) {
   pen.fillRect(0, 0, LEFT, view.height);
   pen.fillStyle = colors.dim;
   pen.textAlign = "right";
-  visibleKinds.forEach((kind, row) => pen.fillText(kind, LEFT - 10, AXIS + row * BAND + BAND / 2));
+  visibleKinds.forEach((kind, row) => pen.fillText(kind, LEFT - 10, AXIS + row * view.row + view.row / 2));
   groups.forEach((group, row) => {
     const name = groups.length > 1 ? `leader g${group}` : "leader";
-    pen.fillText(name, LEFT - 10, AXIS + (visibleKinds.length + row) * BAND + BAND / 2);
+    pen.fillText(name, LEFT - 10, AXIS + (visibleKinds.length + row) * view.row + view.row / 2);
   });
   source.nodeLanes.forEach(({ name }, row) => {
     // The replicas of a service differ at the end of their names.
     const label = name.length > 15 ? `${name.slice(0, 7)}…${name.slice(-7)}` : name;
-    pen.fillText(label, LEFT - 10, nodesTop() + row * BAND + BAND / 2, LEFT - 12);
+    pen.fillText(label, LEFT - 10, nodesTop() + row * view.row + view.row / 2, LEFT - 12);
   });
   for (let row = first; row < until; row++) {
     if (y(row) < top() - view.lane / 2) continue;
@@ -196,19 +203,22 @@ function drawOperation(pen, op, left, width, py, strength) {
   const color = state === OK ? colors.ok : state === FAILED ? colors.fail : colors.unknown;
   const isWrite = source.functions[columns.call[op]] !== "read";
   pen.fillStyle = color;
-  pen.globalAlpha = strength * (state === FAILED ? 0.12 : isWrite ? 0.6 : 0.26);
-  pen.fillRect(left, py + 5, width, view.lane - 11);
+  // A bar that is too thin for an outline needs a stronger fill to be seen.
+  const hasOutline = width > 4;
+  if (hasOutline) pen.globalAlpha = strength * (state === FAILED ? 0.12 : isWrite ? 0.48 : 0.2);
+  else pen.globalAlpha = strength * (isWrite ? 1 : 0.7);
+  pen.fillRect(left, py + 3, width, view.lane - 7);
   counts.marks++;
   if (isOpen(op)) {
     // It may take effect at any later time.
     pen.globalAlpha = strength * 0.5;
-    for (let px = Math.max(left + width, LEFT); px < Math.min(view.width, left + width + 36); px += 9) pen.fillRect(px, py + view.lane - 8, 5, 1.5);
+    for (let px = Math.max(left + width, LEFT); px < Math.min(view.width, left + width + 36); px += 9) pen.fillRect(px, py + view.lane - 6, 5, 1.5);
   }
-  if (width > 4) {
+  if (hasOutline) {
     pen.globalAlpha = strength;
     pen.strokeStyle = color;
     pen.setLineDash(state === OK ? [] : [4, 3]);
-    pen.strokeRect(left + 0.5, py + 5.5, width - 1, view.lane - 12);
+    pen.strokeRect(left + 0.5, py + 3.5, width - 1, view.lane - 8);
     pen.setLineDash([]);
   }
   if (columns.point[op] >= 0 && width > 24) {
@@ -229,7 +239,7 @@ function drawOperation(pen, op, left, width, py, strength) {
     pen.beginPath();
     pen.rect(from, py, left + width - from - 2, view.lane);
     pen.clip();
-    pen.globalAlpha = Math.min(1, strength + 0.15);
+    pen.globalAlpha = Math.max(strength, 0.7);
     pen.fillStyle = colors.fg;
     const key = source.keys.length > 1 && history.keysOf(op).length === 1 ? `${history.keyText(op)} ` : "";
     pen.fillText(`${key}${callText(op)} ${resultText(op)}`, from + 7, py + view.lane / 2);

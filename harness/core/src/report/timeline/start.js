@@ -17,13 +17,14 @@ function start() {
 
 figure.hidden = false;
 readColors();
-fit();
+claimHeight();
 figure.querySelector("[data-for=failing]").hidden = failing.length === 0;
 start();
 draw();
 on(["address"], start);
+new ResizeObserver(() => fit() && draw()).observe(canvas.parentElement);
 // A link to a moment leads to it.
-if (state.zoom || state.chosen >= 0) figure.scrollIntoView();
+if (state.zoom || state.chosen >= 0) showTimeline();
 
 Object.assign(figure.dataset, {
   lanes: clientLanes.length, operations: total, failing: failing.length, faults: bandKinds.length, leaders: groups.length,

@@ -5,10 +5,19 @@ const canvas = document.getElementById("lanes");
 const map = document.getElementById("map");
 const LEFT = 92;
 const AXIS = 24;
-const BAND = 17;
-const LANE_MIN = 26;
-const LANE_MAX = 40;
-const HEIGHT_MAX = 620;
+const BAND_MIN = 13;
+const BAND_MAX = 17;
+const LANE_MIN = 22;
+const LANE_MAX = 36;
+// The lanes that stay in view, however many rows of faults there are.
+const LANES_MIN = 3;
+// The space around the lanes, and the height of the toolbar and the minimap above the canvas.
+const PADDING = 10;
+const ABOVE = 76;
+// The share of the window that the timeline claims at most for a long counterexample.
+const CLAIM_MAX = 0.5;
+// The height in which the side panel shows an operation.
+const PANEL_MIN = 320;
 const PINNED_MAX = 12;
 const SHORTEST = Math.min(200, length / 10); // nanoseconds on the whole width
 
@@ -17,6 +26,7 @@ const view = {
   until: length,
   scroll: 0,
   lane: LANE_MIN, // the height of a lane
+  row: BAND_MAX, // the height of a row of faults, leaders or node states
   width: 800,
   height: 400,
   part: failing.length > 0 ? 0 : -1, // the current counterexample
@@ -41,6 +51,7 @@ function rowOf(op) {
 function pin(ops) {
   pinned = ops;
   lanes = [...ops.map((op) => ({ name: `#${id[op]}`, ops: [op] })), ...clientLanes];
+  density = undefined;
   fit();
 }
 // A client that replaces a crashed one takes over its lane, so a lane is named after those that are in view.
@@ -56,9 +67,9 @@ function laneName({ name, ops }) {
 let visibleKinds = bandKinds;
 
 const marginNs = () => length * 0.02;
-const nodesTop = () => AXIS + (visibleKinds.length + groups.length) * BAND;
-const top = () => nodesTop() + source.nodeLanes.length * BAND + 6;
-const scrollMax = () => Math.max(0, top() + lanes.length * view.lane + 8 - view.height);
+const nodesTop = () => AXIS + (visibleKinds.length + groups.length) * view.row;
+const top = () => nodesTop() + source.nodeLanes.length * view.row + 6;
+const scrollMax = () => Math.max(0, top() + lanes.length * view.lane + 4 - view.height);
 const x = (ns) => LEFT + ((ns - view.from) / (view.until - view.from)) * (view.width - LEFT);
 const timeAt = (px) => view.from + ((px - LEFT) / (view.width - LEFT)) * (view.until - view.from);
 const y = (lane) => top() + lane * view.lane - view.scroll;
@@ -79,6 +90,7 @@ function setRange(from, until, movesLogs = true) {
   const visible = new Set(bands.filter((band) => band.from <= view.until && bandUntil(band) >= low).map((band) => band.kind));
   // While dragging, the lanes must not move under the pointer.
   if (!drag) visibleKinds = bandKinds.filter((kind) => visible.has(kind));
+  fitRows();
   announce(movesLogs && !view.isStarting && Math.abs(low - before) >= 1 ? low : undefined);
   if (!view.isStarting) state.zoom = [view.from, view.until];
   emit("view");
@@ -115,7 +127,9 @@ function showPart(place) {
   const { ops, shows } = failing[view.part];
   pin(ops.filter((op, place) => op === shows || place >= ops.length - PINNED_MAX));
   zoomToOperations(pinned);
-  scrollTo(0);
+  claimHeight();
+  // Of more pinned lanes than fit, the culprit's is the last in view.
+  scrollTo(top() + (pinned.indexOf(shows) + 1) * view.lane - view.height);
   if (!view.isStarting && shows !== undefined) announce(at[shows]);
   figure.dataset.highlighted = ops.map((op) => id[op]).join(" ");
   figure.dataset.culprit = id[shows];
@@ -133,22 +147,48 @@ function redraw() {
   });
 }
 
+const rowCount = (kinds) => kinds.length + groups.length + source.nodeLanes.length;
+// Asks the layout for enough height to show the pinned lanes below the faults that are in view, and for no more than all
+// lanes can use.
+function claimHeight() {
+  const heightOf = (kinds, laneCount) => ABOVE + AXIS + PADDING + rowCount(kinds) * BAND_MIN + laneCount * LANE_MIN;
+  const wanted = Math.min(heightOf(visibleKinds, pinned.length), CLAIM_MAX * innerHeight);
+  const all = ABOVE + AXIS + PADDING + rowCount(bandKinds) * BAND_MAX + (pinned.length + source.lanes) * LANE_MAX;
+  const { style } = document.getElementById("upper");
+  style.setProperty("--needed", `${Math.max(wanted, heightOf(bandKinds, LANES_MIN))}px`);
+  style.setProperty("--enough", `${Math.max(all, PANEL_MIN)}px`);
+  fit();
+}
+// Divides the height. Rows shrink so that the pinned lanes and a few others fit, and lanes grow into what is left.
+function fitRows() {
+  const space = view.height - AXIS - PADDING;
+  const forRows = space - Math.min(lanes.length, pinned.length + LANES_MIN) * LANE_MIN;
+  view.row = Math.min(BAND_MAX, Math.max(BAND_MIN, Math.floor(forRows / Math.max(1, rowCount(visibleKinds)))));
+  const forLanes = space - rowCount(bandKinds) * view.row;
+  view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor(forLanes / Math.max(1, lanes.length))));
+  view.scroll = Math.min(view.scroll, scrollMax());
+}
+// Gives the canvases the size that the layout has for them. Returns whether it has changed, which clears them.
+let fitted = "";
 function fit() {
   const ratio = window.devicePixelRatio || 1;
-  view.width = Math.max(360, canvas.parentElement.clientWidth);
-  const space = Math.min(Math.max(260, Math.round(window.innerHeight * 0.66)), HEIGHT_MAX);
-  const header = AXIS + (bandKinds.length + groups.length + source.nodeLanes.length) * BAND + 14;
-  view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor((space - header) / Math.max(1, lanes.length))));
-  view.height = Math.min(header + lanes.length * view.lane, Math.max(space, header + 6 * view.lane));
-  panel.style.maxHeight = `${Math.max(view.height, space) + MAP}px`;
-  for (const [element, height] of [[canvas, view.height], [map, MAP]]) {
-    element.style.height = `${height}px`;
-    element.width = Math.round(view.width * ratio);
-    element.height = Math.round(height * ratio);
-    element.getContext("2d").setTransform(ratio, 0, 0, ratio, 0, 0);
+  const { clientWidth, clientHeight } = canvas.parentElement;
+  const size = `${clientWidth} ${clientHeight} ${ratio}`;
+  const isNew = clientWidth > 0 && size !== fitted;
+  if (isNew) {
+    fitted = size;
+    view.width = Math.max(2 * LEFT, clientWidth);
+    view.height = Math.max(AXIS, clientHeight - MAP - MAP_GAP);
+    for (const [element, height] of [[canvas, view.height], [map, MAP]]) {
+      element.style.height = `${height}px`;
+      element.width = Math.round(view.width * ratio);
+      element.height = Math.round(height * ratio);
+      element.getContext("2d").setTransform(ratio, 0, 0, ratio, 0, 0);
+    }
+    density = undefined;
   }
-  view.scroll = Math.min(view.scroll, scrollMax());
-  density = undefined;
+  fitRows();
+  return isNew;
 }
 
 // Returns the operation nearest to a point of the canvas, or -1.
@@ -185,7 +225,7 @@ function isRelated(op) {
 
 // Returns the band, the term or the state of a node at a point of the canvas.
 function bandAt(px, py) {
-  const row = Math.floor((py - AXIS) / BAND);
+  const row = Math.floor((py - AXIS) / view.row);
   const lane = source.nodeLanes[row - visibleKinds.length - groups.length];
   const spans = (lane?.spans ?? []).map(({ label, from, until }) => {
     return { name: `${lane.name}: ${label}`, from: from - history.base, until: until === null ? null : until - history.base };
