@@ -12,6 +12,14 @@ trap 'jobs -pr | xargs -r kill; rm -rf "$work"' EXIT
 
 step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
 
+# Installs Node.js, and the npm packages in its arguments into $work/js.
+install_npm_packages() {
+  micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/node" nodejs=22.22.3
+  mkdir -p "$work/js"
+  PATH=$work/node/bin:$PATH npm install --silent --no-audit --no-fund --no-update-notifier --ignore-scripts \
+    --prefix "$work/js" "$@"
+}
+
 # Installs the tools and servers that the tests need, and the packages in its arguments. Debian's packages need root.
 install_servers() {
   local apt packages=(iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl
@@ -30,6 +38,9 @@ install_servers() {
   micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/go" go-nocgo=1.26.3
   export PATH=$PATH:$work/go/bin GOTOOLCHAIN=local
   go telemetry off
+  # It checks the accessibility of the pages.
+  install_npm_packages axe-core@4.14.1
+  export ORDEAL_AXE=$work/js/node_modules/axe-core/axe.min.js
   # Some tests run these programs as an ordinary user.
   mkdir "$work/bin"
   chmod a+x "$work"

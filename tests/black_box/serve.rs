@@ -20,13 +20,13 @@ const RUN: &str = "run --net proxy --nodes 1 --clients 2 --rate 100";
 const JEPSEN: &str = "{:process 0, :type :invoke, :f :enqueue, :value 1}\n{:process 0, :type :ok, :f :enqueue, :value 1}\n\
                       {:process 0, :type :invoke, :f :dequeue, :value nil}\n{:process 0, :type :ok, :f :dequeue, :value 2}";
 
-struct Server {
+pub(super) struct Server {
     _process: ChildGuard,
     host: String,
 }
 
 impl Server {
-    fn start(example: &Example, store: &str) -> Server {
+    pub(super) fn start(example: &Example, store: &str) -> Server {
         let mut command = example.command(&format!("serve --port 0 --store {store}"));
         let mut process = ChildGuard(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
         let address = BufReader::new(process.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
@@ -34,7 +34,7 @@ impl Server {
         Server { _process: process, host: format!("127.0.0.1:{port}") }
     }
 
-    fn url(&self, path: &str) -> String {
+    pub(super) fn url(&self, path: &str) -> String {
         format!("http://{}{path}", self.host)
     }
 
@@ -47,18 +47,18 @@ impl Server {
     }
 
     #[track_caller]
-    fn get(&self, path: &str, status: u16) -> String {
+    pub(super) fn get(&self, path: &str, status: u16) -> String {
         let response = self.send(&format!("GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", self.host));
         assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {response:.300}");
         response
     }
 }
 
-fn empty() -> Example {
+pub(super) fn empty() -> Example {
     Example(tempfile::tempdir().unwrap())
 }
 
-fn unpack(archive: &str, dir: &Path) {
+pub(super) fn unpack(archive: &str, dir: &Path) {
     fs::create_dir_all(dir).unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(archive);
     execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(dir)).exits(0);
@@ -229,19 +229,84 @@ fn a_run_in_progress_is_followed_in_the_browser_and_in_the_terminal() {
     assert_eq!(of_node(&example.read("followed")), of_node(&example.run("logs --follow").exits(0).stdout));
 }
 
+/// Returns a history that keeps the search busy for its whole minute: many compare-and-sets may or may not have happened.
+fn hard_history() -> String {
+    let mut history = String::new();
+    let mut add = |process: u64, f: &str, argument: &str, end: &str, result: &str| {
+        history += &format!("{{:type :invoke, :f :{f}, :value {argument}, :process {process}}}\n");
+        history += &format!("{{:type :{end}, :f :{f}, :value {result}, :process {process}}}\n");
+    };
+    let mut state = 1_u64;
+    let mut value = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) % 12
+    };
+    for process in 10..160 {
+        let values = format!("[{} {}]", value(), value());
+        add(process, "cas", &values, "info", &values);
+    }
+    add(0, "write", "0", "ok", "0");
+    for _ in 0..150 {
+        add(0, "read", "nil", "ok", &value().to_string());
+    }
+    history
+}
+
+#[test]
+fn neither_a_hard_history_nor_idle_connections_delay_another_page() {
+    let example = empty();
+    for (test, history) in [("hard", hard_history().as_str()), ("small", JEPSEN)] {
+        let dir = example.0.path().join("store").join(test);
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join("history.edn"), history).unwrap();
+    }
+    let server = Server::start(&example, "store");
+    let mut visitor = TcpStream::connect(&server.host).unwrap();
+    write!(visitor, "GET /hard/report.html HTTP/1.1\r\nHost: {}\r\n\r\n", server.host).unwrap();
+    let idle = Vec::from_iter((0..200).map(|_| TcpStream::connect(&server.host).unwrap()));
+    let is_waiting = |socket: &TcpStream| {
+        socket.set_nonblocking(true).unwrap();
+        let has_no_answer = socket.peek(&mut [0]).is_err();
+        socket.set_nonblocking(false).unwrap();
+        has_no_answer
+    };
+
+    server.get("/small/report.html?model=queue", 200);
+    wait_until("the oldest idle connection is closed", || !is_waiting(&idle[0]));
+    assert!(is_waiting(&idle[199]), "the page did not wait for the idle connections to time out");
+
+    // A check that had used up its time would give a page with the verdict `unknown`.
+    visitor.shutdown(std::net::Shutdown::Write).unwrap();
+    let mut response = String::new();
+    visitor.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 503 "), "{response:.300}");
+}
+
 #[test]
 fn two_runs_are_compared() {
     let example = empty();
     example.write("faults", "0.3 kill n1 for 0.5\n");
+    let run = format!("{RUN} --time 1s --node-arg=--quota-bytes=");
     example
-        .run(&format!("{RUN} --time 1s --op-timeout 100ms --seed 1 --store before --schedule faults"))
+        .run(&format!("{run}700000000 --op-timeout 100ms --seed 1 --store before --schedule faults"))
         .exits(0);
-    example.run(&format!("{RUN} --time 1s --seed 2 --store after --faults none")).exits(0);
+    example.run(&format!("{run}900000000 --seed 2 --store after --faults none")).exits(0);
     for (store, line) in
         [("before", "PANIC at index 17 <b>\x1b[2J\n"), ("after", "all is well at index 18\n")]
     {
         let log = format!("{store}/latest/nodes/n1/log");
         example.write(&log, &format!("{}{line}both have {} of these\n", example.read(&log), store.len()));
+    }
+    // The kill made the node refuse connections, and each of those errors belongs to it.
+    let failures = example.run("show before/latest --json --where outcome:fail,unknown").exits(0).stdout;
+    assert!(!failures.is_empty());
+    for failure in failures.lines().map(json) {
+        assert!(failure["function"].is_string() && failure["outcome"] != "ok", "{failure}");
+        let error = failure["error"].as_str().unwrap();
+        assert!(
+            !error.contains("127.0.0.1") && (failure["node"] == "n1" || !error.contains("last: ")),
+            "{failure}"
+        );
     }
     let compared = json(&example.run("compare before/latest after/latest --json").exits(0).stdout);
     assert_eq!(
@@ -256,6 +321,7 @@ fn two_runs_are_compared() {
     assert!(templates.contains("all is well") && !templates.contains("both have"), "{templates}");
     let text = example.run("compare before/latest after/latest").exits(0).stdout;
     assert!(text.contains("PANIC at index") && !text.contains('\x1b'), "{text}");
+    assert!(text.contains("700000000") && text.contains("900000000"), "{text}");
     example.run("compare before/latest missing").exits(3).reports_error("missing");
 
     let Some(mut tab) = Tab::new() else { return };
@@ -266,4 +332,8 @@ fn two_runs_are_compared() {
     tab.click("button", "compare");
     tab.wait("document.querySelector('.pairs')");
     assert!(tab.text(".pairs").contains("PANIC at index # <b>"));
+    assert_eq!(
+        tab.eval("[...document.querySelectorAll('mark')].some((mark) => mark.textContent === '900000000')"),
+        true
+    );
 }

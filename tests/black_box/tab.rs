@@ -125,6 +125,30 @@ impl Tab {
         }
     }
 
+    /// Presses keys, which are named as in `KeyboardEvent.key`.
+    pub(super) fn press(&mut self, keys: &[&str]) {
+        for &key in keys {
+            self.wait("true");
+            // The browser's own actions need the code or the character.
+            let (code, text) = match key {
+                "Tab" => (9, ""),
+                "Enter" => (13, "\r"),
+                _ => (0, ""),
+            };
+            for kind in ["keyDown", "keyUp"] {
+                let event = json!({"type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text});
+                self.call("Input.dispatchKeyEvent", &event);
+            }
+        }
+    }
+
+    /// Sets the size of the viewport, also for the pages that follow.
+    pub(super) fn resize(&mut self, width: u32, height: u32) {
+        let metrics = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+        self.call("Emulation.setDeviceMetricsOverride", &metrics);
+        self.wait(&format!("innerWidth === {width} && innerHeight === {height}"));
+    }
+
     #[track_caller]
     fn point(&mut self, selector: &str, text: &str, x: f64, y: f64) -> Value {
         self.eval(&format!(
