@@ -93,6 +93,44 @@ fn the_write_that_zookeeper_lost_is_traced_without_stamps() {
 }
 
 #[test]
+fn a_lost_element_leads_to_the_fault_before_its_first_miss_and_to_the_line_that_names_its_set() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    example.write("server.py", include_str!("../cases/volatile.py"));
+    example.write(
+        "system.toml",
+        r#"name = "volatile"
+        workloads = ["set"]
+        ports = { client = 4000 }
+        client = { builtin = "json", emulate = [] }
+        process = [{ command = ["python3", "-u", "{{ here }}/server.py", "{{ ip }}"] }]
+        fails_over = false"#,
+    );
+    example.write("faults", "set strategy aimed\nset time 4s\n1 kill n1 for 0.1\n3 pause n1 for 0.2\n");
+    let text = example.run("run --system system.toml --nodes 1 --schedule faults --keys 2").exits(10).stdout;
+    let summary = example.json("show --json", 0);
+    let (headline, diagnosis) = (summary["sentence"].as_str().unwrap(), &summary["diagnosis"]);
+    assert_eq!(roles(diagnosis).last(), Some(&"final read"), "{diagnosis:#}");
+
+    // On a busy machine, no read may come between the two faults. Both are then suspects.
+    let mut observations = diagnosis["observations"].as_array().unwrap().iter();
+    let missed_ns = observations.find(|it| it["role"] == "first missed").unwrap()["at_ns"].as_u64().unwrap();
+    let events = Vec::from_iter(example.read("ordeal-runs/latest/events.jsonl").lines().map(json));
+    let began = events.iter().filter(|event| event["event"] == "fault_began");
+    let starts_ns = began.map(|event| event["evidence"][0]["asked_ns"].as_u64().unwrap());
+    let suspects_ns = Vec::from_iter(starts_ns.filter(|start_ns| *start_ns <= missed_ns));
+    assert_eq!(diagnosis["suspects_ns"], serde_json::json!(suspects_ns), "{diagnosis:#}");
+    assert_eq!([headline.contains("kill n1"), headline.contains("pause n1")], [true, suspects_ns.len() == 2]);
+    assert_eq!(example.json("check latest --json", 10)["diagnosis"], *diagnosis);
+
+    let best = &diagnosis["rare_lines"][0];
+    let line = format!("no snapshot holds {}", best["mentions"].as_str().unwrap());
+    assert!(best["text"].as_str().unwrap().ends_with(&line) && best["first_after"].is_string(), "{best}");
+    for output in [text, example.run("show").exits(0).stdout] {
+        assert_eq!(output.matches(&line).count(), 1, "{output}");
+    }
+}
+
+#[test]
 #[ignore = "long"]
 fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     let Some(example) = example(VERBOSE_SERVER) else { return };

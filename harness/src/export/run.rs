@@ -18,7 +18,7 @@ use crate::verdict::reload;
 
 /// The faults and elections that are listed, counted back from the failure.
 const INCIDENTS_MAX: usize = 40;
-/// The lines of its node that are shown on each side of a rare line.
+/// The lines of its node that are shown on each side of a line of the diagnosis.
 const CONTEXT_LINES: u64 = 3;
 /// The name of the schedule in an export.
 pub(crate) const SCHEDULE: &str = "schedule";
@@ -125,7 +125,7 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
     if !excerpts.is_empty() {
         blocks.push("## Log excerpts".to_owned());
         blocks.push(
-            "Lines marked `>` are from the time of the failure, and rare in the rest of the run.".to_owned(),
+            "Lines marked `>` name the affected data, or are unusual in this run.".to_owned(),
         );
         blocks.push(block(excerpts));
     }
@@ -210,7 +210,7 @@ fn incidents(export: &RunExport<'_>, diagnosis: Option<&Diagnosis>) -> Vec<Strin
     note.into_iter().chain(none).chain(lines).collect()
 }
 
-/// Returns each rare line between the neighbouring lines of its node.
+/// Returns each log line of the diagnosis between the neighbouring lines of its node.
 fn excerpts(export: &RunExport<'_>, diagnosis: &Diagnosis) -> Vec<String> {
     let lines = export.run.named_log_lines(Vec::new(), &export.run.names()).filter_map(|line| {
         let distance = diagnosis.rare_lines.iter().filter_map(|rare| rare.line.distance(&line)).min()?;

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
-use super::{Incident, LogLine, RunDir, Stall, StoreError};
+use super::{Incident, IncidentKind, LogLine, RunDir, Stall, StoreError};
 
 const FILE: &str = "diagnosis.json";
 /// The version of that file.
@@ -36,7 +36,11 @@ pub struct Diagnosis {
     pub incidents: Vec<Incident>,
     /// The number of less important ones.
     pub incidents_omitted: usize,
-    /// Log lines of that time whose templates are rare in the run, in order.
+    /// When the faults began that the headline blames. With several, any of them may be the cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suspects_ns: Vec<u64>,
+    /// The log lines that may explain the failure, one of each kind, the most telling first. Earlier releases stored
+    /// them in the order of their times.
     pub rare_lines: Vec<RareLine>,
     /// The last long function stalls before the failure, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -71,7 +75,7 @@ pub struct Observation {
     pub text: String,
 }
 
-/// The first line of a rare template.
+/// A log line that stands for its kind: the lines that differ from it only in their numbers and ids.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RareLine {
@@ -80,6 +84,23 @@ pub struct RareLine {
     pub line: LogLine,
     /// The number of lines with its template in the whole run.
     pub count: u64,
+    /// The affected key or value, if the line names it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mentions: Option<String>,
+    /// The fault after which its kind first appeared, unless that was logged before any fault too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_after: Option<String>,
+    /// How often its node logged it before any fault, if it did so repeatedly and another node only once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<u64>,
+}
+
+impl Diagnosis {
+    /// Returns whether an incident is the start of a fault that the headline blames.
+    pub(crate) fn is_suspect(&self, incident: &Incident) -> bool {
+        matches!(incident.kind, IncidentKind::Crash | IncidentKind::Fault)
+            && self.suspects_ns.contains(&incident.at_ns)
+    }
 }
 
 impl fmt::Display for Effect {

@@ -2,16 +2,21 @@
 
 use std::fmt::Write;
 
-use ordeal_history::display::{moment, printable, shell_word};
+use ordeal_history::display::{counted, moment, printable, shell_word};
 
 use super::escape::head;
 use super::markup::{cell, sentence};
-use crate::artifacts::{Diagnosis, LogLine, RareLine, RunDir};
+use crate::artifacts::{Diagnosis, Effect, Incident, LogLine, RareLine, RunDir};
+use crate::verdict::log_templates;
 
 /// The characters of a log line that are shown.
 const MESSAGE_CHARS: usize = 120;
-/// Texts that end the time, thread and logger at the start of a log line.
-const PREFIX_ENDS: [&str; 3] = [" - ", "\"msg\":", " msg="];
+/// The characters of a fault's name, a key or a value that are shown beside a log line.
+const NAME_CHARS: usize = 24;
+/// The log lines of the default summary.
+const LEADS_MAX: usize = 2;
+/// The room in a row of that summary. It would cut at a space, and so drop a long first word.
+const LEAD_CHARS: usize = 85;
 const FINAL_READS_MAX: usize = 3;
 
 /// Returns labels and values that are safe for a terminal. An empty label continues the row above.
@@ -22,11 +27,17 @@ pub fn rows(diagnosis: &Diagnosis, run: Option<&RunDir>) -> Vec<(String, String)
         let labels = std::iter::once(label).chain(std::iter::repeat(""));
         rows.extend(labels.map(str::to_owned).zip(lines));
     };
-    let incidents = diagnosis.incidents.iter().map(|incident| shortened(&incident.line()));
-    add("at the time", incidents.chain(omitted(diagnosis)).collect());
+    let (suspects, others): (Vec<&Incident>, Vec<&Incident>) =
+        diagnosis.incidents.iter().partition(|incident| diagnosis.is_suspect(incident));
+    let label = if diagnosis.suspects_ns.len() > 1 { "suspects" } else { "suspect" };
+    add(label, suspects.iter().map(|incident| shortened(&incident.line())).collect());
+    let others = others.iter().map(|incident| shortened(&incident.line()));
+    add("at the time", others.chain(omitted(diagnosis)).collect());
     let stalls = diagnosis.stalls.iter().map(|it| printable(&format!("{} {}", moment(it.at_ns), it.text())));
     add("stalled", stalls.collect());
-    add("rare in logs", diagnosis.rare_lines.iter().map(|rare| shortened(&rare.line)).collect());
+    let clues =
+        diagnosis.rare_lines.iter().map(|clue| format!("{}  ({})", shortened(&clue.line), reasons(clue)));
+    add("in the logs", clues.collect());
     add(
         "logs",
         Vec::from_iter(run.map(|run| logs_command(diagnosis, run, &run.path().display().to_string()))),
@@ -47,10 +58,33 @@ pub fn data_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
     rows.into_iter().map(|(label, value)| (label, printable(&value))).collect()
 }
 
-/// Returns a log line without the prefix of its logger, if it is long.
-#[must_use]
-pub fn shortened(line: &LogLine) -> String {
-    LogLine { text: message(line), ..line.clone() }.to_string()
+/// Returns the rows that lead to the cause, for the default summary: the suspect faults if the headline `is_cut`
+/// before it could name them, and the best log lines. A line that is merely rare is left to `show`.
+pub(super) fn lead_rows(diagnosis: &Diagnosis, is_cut: bool) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    if is_cut {
+        let suspects = diagnosis.incidents.iter().filter(|incident| diagnosis.is_suspect(incident));
+        let list =
+            Vec::from_iter(suspects.map(|it| format!("{} at {}", it.text, moment(it.at_ns)))).join(", ");
+        match diagnosis.suspects_ns.len() {
+            0 => {}
+            1 => rows.push(("suspect", printable(&list))),
+            count => rows.push(("suspects", format!("any of {count} faults; `ordeal show` lists them"))),
+        }
+    }
+    for (rank, clue) in diagnosis.rare_lines.iter().take(LEADS_MAX).enumerate() {
+        // Any restart logs new lines, so being new earns only the first place.
+        let is_telling =
+            clue.mentions.is_some() || clue.repeats.is_some() || log_templates::is_grave(&clue.line.text);
+        if is_telling || (rank == 0 && clue.first_after.is_some()) {
+            // The line itself shows what it names.
+            let reasons = reasons(&RareLine { mentions: None, ..clue.clone() });
+            let node = clue.line.node.as_deref().unwrap_or_default();
+            let text = printable(&format!("{node} ({reasons}): {}", message(&clue.line)));
+            rows.push(("log", head(&text, LEAD_CHARS)));
+        }
+    }
+    rows
 }
 
 /// Returns the command that prints the logs of the window.
@@ -74,34 +108,52 @@ pub(super) fn section(page: &mut String, diagnosis: &Diagnosis) {
             sentence(&printable(text))
         )
     };
-    let data = diagnosis.observations.iter().map(|it| item(&at(it.at_ns), &it.role, &it.text));
+    // Unless the replicas disagree, the other final reads only repeat the first, so they are folded away.
+    let mut data = Vec::new();
+    let mut repeated = Vec::new();
+    let mut has_final_read = false;
+    for observation in &diagnosis.observations {
+        let entry = item(&at(observation.at_ns), &observation.role, &observation.text);
+        let is_final = observation.role == "final read";
+        if is_final && has_final_read && diagnosis.effect != Some(Effect::Divergent) {
+            repeated.push(entry);
+        } else {
+            data.push(entry);
+        }
+        has_final_read |= is_final;
+    }
+    if !repeated.is_empty() {
+        let summary = counted(repeated.len(), "more final read");
+        data.push(format!(
+            "<li><details><summary>{summary}</summary><ul>{}</ul></details></li>",
+            repeated.concat()
+        ));
+    }
     let counts = data_rows(diagnosis).into_iter().filter(|(label, _)| label == "anomalies");
     let counts = counts.map(|(label, text)| format!("<li class=\"dim\">{label}: {}</li>", sentence(&text)));
-    let incidents = diagnosis.incidents.iter().map(|it| item(&at(it.at_ns), &moment(it.at_ns), &it.text));
+    let incidents = diagnosis.incidents.iter().map(|it| {
+        let mark = if diagnosis.is_suspect(it) { " (suspect)" } else { "" };
+        item(&at(it.at_ns), &moment(it.at_ns), &format!("{}{mark}", it.text))
+    });
     let incidents = incidents.chain(omitted(diagnosis).map(|text| format!("<li class=\"dim\">{text}</li>")));
     let stalls = diagnosis
         .stalls
         .iter()
         .map(|it| item(&at(it.at_ns), &moment(it.at_ns), &format!("stalled {}", it.text())));
-    let rare = diagnosis.rare_lines.iter().enumerate().map(|(index, RareLine { line, .. })| {
+    let rare = diagnosis.rare_lines.iter().enumerate().map(|(index, clue @ RareLine { line, .. })| {
         let (time, node) =
             (line.at_ns.map(moment).unwrap_or_default(), line.node.as_deref().unwrap_or_default());
-        item(&format!("data-log-rare=\"{index}\""), format!("{time} {node}").trim(), &message(line))
+        let text = format!("{} ({})", message(line), reasons(clue));
+        item(&format!("data-log-rare=\"{index}\""), format!("{time} {node}").trim(), &text)
     });
     let has_times = diagnosis.rare_lines.iter().all(|rare| rare.line.at_ns.is_some());
     let columns = [
         (
             diagnosis.effect.map_or("The data".to_owned(), |it| format!("The data: {it}")),
-            String::from_iter(data.chain(counts)),
+            String::from_iter(data.into_iter().chain(counts)),
         ),
         (format!("Until {}", moment(diagnosis.until_ns)), incidents.chain(stalls).collect()),
-        (
-            format!(
-                "Rare log lines{}",
-                if has_times { " of that time" } else { " (no times were recorded)" }
-            ),
-            rare.collect(),
-        ),
+        (format!("In the logs{}", if has_times { "" } else { " (no times were recorded)" }), rare.collect()),
     ];
     page.push_str("<section id=\"diagnosis\">");
     for (at, (title, items)) in columns.iter().enumerate() {
@@ -125,8 +177,23 @@ fn omitted(diagnosis: &Diagnosis) -> Option<String> {
         .then(|| format!("and {} less important events", diagnosis.incidents_omitted))
 }
 
+/// Returns a line of a node or of the harness, with its time.
+fn shortened(line: &LogLine) -> String {
+    LogLine { text: message(line), ..line.clone() }.to_string()
+}
+
 fn message(line: &LogLine) -> String {
-    let is_long = line.node.is_some() && line.text.chars().count() > MESSAGE_CHARS;
-    let rest = PREFIX_ENDS.iter().find_map(|end| line.text.split_once(end)).filter(|_| is_long);
-    head(&rest.map_or_else(|| line.text.clone(), |(_, rest)| format!("… {rest}")), MESSAGE_CHARS)
+    let text = if line.node.is_some() { log_templates::message(&line.text) } else { &line.text };
+    head(&text.replace('\t', " "), MESSAGE_CHARS)
+}
+
+/// Says how often the kind of a log line occurs, and why it was chosen.
+fn reasons(clue: &RareLine) -> String {
+    if let Some(repeats) = clue.repeats {
+        return format!("{repeats}× before any fault, another node 1×");
+    }
+    let mut reasons = vec![format!("{}×", clue.count)];
+    reasons.extend(clue.mentions.as_ref().map(|term| format!("names {}", head(term, NAME_CHARS))));
+    reasons.extend(clue.first_after.as_ref().map(|fault| format!("first after {}", head(fault, NAME_CHARS))));
+    printable(&reasons.join(", "))
 }

@@ -3,6 +3,8 @@
 use ordeal_history::{Anomaly, AnomalyKind, History, OpId, Operation, Report, Verdict};
 
 use super::fault_context::FaultContext;
+use super::interval::Interval;
+use super::metrics::end_ns;
 use crate::artifacts::{AnomalyRecord, FaultSpan, RunVerdict, Summary};
 use crate::node_id::NodeId;
 use crate::plan::FaultKind;
@@ -78,7 +80,13 @@ pub(super) fn faults_around(kind: &str, ids: &[u64], history: &History, spans: &
     // The further operations of these kinds only support the proof, and may be much older.
     let count = if is_stale(kind) || MISSES.contains(&kind) { 2 } else { ids.len() };
     let operations = Vec::from_iter(ids.iter().take(count).filter_map(|id| history.operation(OpId(*id))));
-    FaultContext::of(&operations, is_stale(kind), spans)
+    // These cite no write, and the data may have gone at any time before their final reads.
+    if let [read] | [read, _] = operations[..]
+        && [DIVERGENT, "lost add", "wrong final value"].contains(&kind)
+    {
+        return FaultContext::within(&Interval::new(0, end_ns(read), format!("before {}", read.id)), spans);
+    }
+    FaultContext::of(&operations, spans)
 }
 
 /// Whether a kind of anomaly says no more than that a read returned old data.

@@ -5,7 +5,8 @@ use ordeal_history::Budget;
 use super::check::{DIVERGENT, LOST_WRITE, STALE_READ, is_stale};
 use super::impact::Impact;
 use super::kind_counts::{KindCounts, tally};
-use super::rare::rare_lines;
+use super::log_clues::Search;
+use super::mentions::Subject;
 use super::workload::{RunCheck, check_run};
 use crate::artifacts::{
     DIAGNOSIS_VERSION, Diagnosis, Effect, Incident, IncidentKind, RunDir, RunResult, RunVerdict, Summary,
@@ -67,7 +68,10 @@ pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -
     };
     std::iter::once(lead).chain(others).for_each(|kind| add_kind(&mut diagnosis, kind));
     (diagnosis.counts, (diagnosis.from_ns, diagnosis.until_ns)) = (counts, impact.window_ns);
-    run.into_iter().for_each(|run| add_context(&mut diagnosis, run, &impact.fault_starts_ns));
+    if let Some(run) = run {
+        diagnosis.suspects_ns.clone_from(&impact.fault_starts_ns);
+        add_context(&mut diagnosis, run, &impact.subject);
+    }
     diagnosis
 }
 
@@ -97,7 +101,7 @@ pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Dia
             let from_ns = until_ns.saturating_sub(BEFORE_FAILURE_NS);
             let mut diagnosis =
                 Diagnosis { version: DIAGNOSIS_VERSION, from_ns, until_ns, ..Diagnosis::default() };
-            add_context(&mut diagnosis, dir, &[]);
+            add_context(&mut diagnosis, dir, &Subject::default());
             diagnosis
         }
     };
@@ -113,7 +117,7 @@ pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Dia
 }
 
 /// Returns the effect that the name of an anomaly states.
-fn effect_of(kind: &str) -> Option<Effect> {
+pub(super) fn effect_of(kind: &str) -> Option<Effect> {
     match kind {
         LOST_WRITE | "lost element" | "lost message" | "lost add" => Some(Effect::Lost),
         DIVERGENT | "divergent final reads" => Some(Effect::Divergent),
@@ -129,13 +133,12 @@ fn add_kind(diagnosis: &mut Diagnosis, kind: &str) {
     }
 }
 
-/// Adds the incidents and the rare log lines of the window. The faults of the headline, which began at
-/// `named_ns`, are always among them.
-fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, named_ns: &[u64]) {
+/// Adds the incidents and the log lines of the window. The faults of the headline come before any other incident.
+fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, subject: &Subject) {
     let until_ns = diagnosis.until_ns;
     let from_ns = diagnosis.from_ns.min(until_ns.saturating_sub(WINDOW_NS_MIN));
     let mut incidents = dir.incidents();
-    let is_named = |it: &Incident| named_ns.contains(&it.at_ns);
+    let is_named = |it: &Incident| diagnosis.is_suspect(it);
     incidents.retain(|it| {
         // A crash or an election has lasting effects. Other faults that ended before the write only distract.
         let is_brief = matches!(it.kind, IncidentKind::Fault | IncidentKind::Healing);
@@ -152,6 +155,14 @@ fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, named_ns: &[u64]) {
     incidents.sort_by_key(|incident| incident.at_ns);
     diagnosis.incidents = incidents;
     diagnosis.stalls = super::stalls::suspects(dir.read_stalls(), from_ns, until_ns);
-    diagnosis.rare_lines =
-        rare_lines(dir.log_lines(Vec::new()), (from_ns, until_ns.saturating_add(LOG_DELAY_NS)));
+
+    // A node may react to a suspect fault at once, long before the write.
+    let search = Search {
+        subject,
+        from_ns: diagnosis.suspects_ns.iter().copied().fold(from_ns, u64::min),
+        until_ns: diagnosis.suspects_ns.iter().copied().fold(until_ns, u64::max).saturating_add(LOG_DELAY_NS),
+        faults: &spans(&dir.read_events().unwrap_or_default()),
+        is_node_odd: diagnosis.effect != Some(Effect::Lost) && !diagnosis.observations.is_empty(),
+    };
+    diagnosis.rare_lines = search.clues(dir.log_lines(Vec::new()));
 }

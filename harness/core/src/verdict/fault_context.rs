@@ -1,84 +1,77 @@
-//! Names the faults around an anomaly in time order: the one that was active during its first operation, which is
-//! usually a write, and the most suspect one between that and its last operation.
-
-use std::cmp::Reverse;
+//! Names the faults that may have caused an anomaly: those that were active in its [`Interval`].
+//!
+//! The order and the kinds of several faults do not tell which one did the damage, so none is then singled out.
 
 use ordeal_history::Operation;
-use ordeal_history::display::{call_name, counted, moment};
+use ordeal_history::display::{call_name, moment};
 
+use super::check::full_stop;
+use super::interval::Interval;
 use super::metrics::end_ns;
 use crate::artifacts::FaultSpan;
 use crate::plan::FaultKind;
 
 /// As many as a diagnosis lists.
 const CANDIDATES_MAX: usize = 8;
+/// More faults than this are only counted, because a terminal would cut the list off.
+const LISTED_MAX: usize = 4;
 
-/// The faults that a headline names.
+/// The faults that a headline blames.
 #[derive(Debug, Default)]
 pub(super) struct FaultContext {
     /// Whole sentences, or nothing if no faults were recorded.
     text: String,
-    /// When each named fault began. The diagnosis and the logs show it at the same time.
+    /// When each of them began. The diagnosis and the logs show it at the same time.
     pub(super) starts_ns: Vec<u64>,
 }
 
 impl FaultContext {
-    /// Describes the time that `operations` span. If the last one `is_stale`, a partition that cut off its node
-    /// explains more than a crash.
-    pub(super) fn of(operations: &[&Operation], is_stale: bool, spans: &[FaultSpan]) -> FaultContext {
-        let first = operations.iter().min_by_key(|it| it.invoked_ns);
-        let last = operations.iter().max_by_key(|it| it.invoked_ns);
-        let (Some(first), Some(last), false) = (first, last, spans.is_empty()) else {
+    /// Describes the faults of an interval, or the nearest one if it has none.
+    pub(super) fn within(interval: &Interval, spans: &[FaultSpan]) -> FaultContext {
+        if spans.is_empty() {
             return FaultContext::default();
+        }
+        let Interval { from_ns, until_ns, period, .. } = interval;
+        let is_active = |span: &&FaultSpan| {
+            span.asked_ns() <= *until_ns && span.undone_ns().is_none_or(|undone_ns| undone_ns >= *from_ns)
         };
-        let cuts_off_last = |span: &FaultSpan| {
-            let node = last.node.as_ref().and_then(|node| node.parse().ok());
-            span.kind == FaultKind::Partition && node.is_some_and(|node| span.cuts_off(node))
+        let mut active = Vec::from_iter(spans.iter().filter(is_active));
+        active.sort_by_key(|span| span.asked_ns());
+        let text = match active[..] {
+            [] => return FaultContext::nearest(interval, spans),
+            [span] => {
+                let preposition = if span.asked_ns() < *from_ns { "since" } else { "at" };
+                format!(
+                    "{period}, the only fault was {}, {preposition} {}",
+                    title(span),
+                    moment(span.asked_ns())
+                )
+            }
+            _ if active.len() <= LISTED_MAX => {
+                format!("{period}, any of {} faults may be the cause: {}", active.len(), list(&active))
+            }
+            _ => format!(
+                "{period}, any of {} faults may be the cause; `ordeal shrink` finds which",
+                active.len()
+            ),
         };
-        let (ended, rest): (Vec<_>, Vec<_>) = spans
-            .iter()
-            .filter(|span| span.asked_ns() <= end_ns(last))
-            .partition(|span| span.undone_ns().is_some_and(|ns| ns < first.invoked_ns));
-        let (active, later): (Vec<_>, Vec<_>) =
-            rest.into_iter().partition(|span| span.asked_ns() <= end_ns(first));
-        let is_late = |span: &FaultSpan| span.asked_ns() > first.invoked_ns;
-        let during = active.iter().copied().min_by_key(|span| {
-            let is_partition = span.kind == FaultKind::Partition;
-            (
-                !cuts_off_last(span),
-                !is_partition,
-                is_late(span),
-                destructiveness(span),
-                Reverse(span.asked_ns()),
-            )
-        });
-        // A crash may have cut the operation short.
-        let crashes = active.iter().filter(|span| {
-            span.stops_nodes()
-                && during.is_some_and(|it| span.asked_ns() > it.asked_ns().max(first.invoked_ns))
-        });
-        let then = crashes.chain(&later).copied();
-        let then = then.min_by_key(|span| (!(is_stale && cuts_off_last(span)), destructiveness(span)));
-        let before = ended.into_iter().filter_map(|span| Some((span.undone_ns()?, span)));
-        let before = before.max_by_key(|(ns, _)| *ns).filter(|_| during.or(then).is_none());
+        FaultContext {
+            text: full_stop(&text),
+            starts_ns: active.iter().map(|span| span.asked_ns()).collect(),
+        }
+    }
 
-        let (first, last) = (name(first), name(last));
-        let mut text = match (during, before) {
-            (Some(span), _) => {
-                let verb = if is_late(span) { "began, at" } else { "was active, since" };
-                format!("During {first} {} {verb} {}", title(span), moment(span.asked_ns()))
-            }
-            (None, Some((ns, span))) => {
-                format!("The last fault before {first}, {}, had ended at {}", title(span), moment(ns))
-            }
-            (None, None) if then.is_some() => format!("No fault was active during {first}"),
-            (None, None) => format!("No fault came before {last}"),
+    /// Describes the time that `operations` span, for an anomaly without a value to follow.
+    pub(super) fn of(operations: &[&Operation], spans: &[FaultSpan]) -> FaultContext {
+        let first = operations.iter().min_by_key(|it| it.invoked_ns);
+        let last = operations.iter().max_by_key(|it| end_ns(it));
+        let (Some(first), Some(last)) = (first, last) else { return FaultContext::default() };
+        let period = if first.id == last.id {
+            format!("during {}", name(first))
+        } else {
+            format!("from {} to {}", name(first), name(last))
         };
-        text.extend(then.map(|span| format!(". Then came {}, at {}", title(span), moment(span.asked_ns()))));
-        let others = active.len() + later.len() - during.iter().chain(&then).count();
-        text.extend((others > 0).then(|| format!(" (and {})", counted(others, "other fault"))));
-        let named = [before.map(|(_, span)| span), during, then].into_iter().flatten();
-        FaultContext { text: text + ".", starts_ns: named.map(FaultSpan::asked_ns).collect() }
+        FaultContext::within(&Interval::new(first.invoked_ns, end_ns(last), period), spans)
     }
 
     /// Lists the faults that may have caused a failure which only a check after all of them shows. Their order says
@@ -88,9 +81,7 @@ impl FaultContext {
         named.sort_by_key(|span| destructiveness(span));
         named.truncate(CANDIDATES_MAX);
         named.sort_by_key(|span| span.asked_ns());
-        let list =
-            Vec::from_iter(named.iter().map(|span| format!("{} at {}", span.name, moment(span.asked_ns()))));
-        let mut list = list.join(", ");
+        let mut list = list(&named);
         if spans.len() > named.len() {
             list += &format!(", and {} more", spans.len() - named.len());
         }
@@ -108,6 +99,38 @@ impl FaultContext {
     pub(super) fn after(&self, sentence: &str) -> String {
         format!("{sentence} {}", self.text).trim_end().to_owned()
     }
+
+    /// Describes an interval without faults. The effect of an earlier one may have been delayed, as that of a
+    /// partition is until the old leader steps down.
+    fn nearest(interval: &Interval, spans: &[FaultSpan]) -> FaultContext {
+        let Interval { from_ns, until_ns, deadline_ns, period } = interval;
+        let earlier = spans.iter().filter(|span| span.asked_ns() <= *until_ns);
+        let earlier = earlier.filter_map(|span| Some((span.undone_ns()?, span))).max_by_key(|(ns, _)| *ns);
+        let later =
+            spans.iter().filter(|span| *until_ns < span.asked_ns() && span.asked_ns() <= *deadline_ns);
+        let later = later.min_by_key(|span| span.asked_ns());
+        let is_nearer = |span: &FaultSpan| {
+            earlier.is_none_or(|(ended_ns, _)| span.asked_ns() - until_ns < from_ns - ended_ns)
+        };
+        let (sequel, named) = match (earlier, later) {
+            (_, Some(span)) if is_nearer(span) => {
+                (format!("; next came {}, at {}", title(span), moment(span.asked_ns())), Some(span))
+            }
+            (Some((ended_ns, span)), _) => {
+                (format!("; the last one, {}, had ended at {}", title(span), moment(ended_ns)), Some(span))
+            }
+            (None, _) => (", or earlier".to_owned(), None),
+        };
+        FaultContext {
+            text: format!("No fault was active {period}{sequel}."),
+            starts_ns: named.into_iter().map(FaultSpan::asked_ns).collect(),
+        }
+    }
+}
+
+fn list(spans: &[&FaultSpan]) -> String {
+    Vec::from_iter(spans.iter().map(|span| format!("{} at {}", span.name, moment(span.asked_ns()))))
+        .join(", ")
 }
 
 /// Orders faults by how likely they are to cost data.
@@ -161,7 +184,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_fault_at_the_write_precedes_later_ones() {
+    fn only_the_faults_from_the_first_operation_to_the_last_are_blamed() {
         let [write, read] = [(2, Call::Write("a".into())), (5, Call::Read)].map(|(second, call)| Operation {
             id: OpId(second),
             client: ClientId(1),
@@ -174,24 +197,30 @@ pub(super) mod tests {
         let cut = || span(FaultKind::Partition, "cut n1 | n2", 1_500, 3_500);
         let kill = |ms| span(FaultKind::Kill, "kill n1", ms, ms + 100);
         let pause = |ms| span(FaultKind::Pause, "pause n2", ms, ms + 100);
-        let during = "During write #2 the partition cut n1 | n2 was active, since 1.500 s.";
-        for (spans, expected) in [
-            (vec![], ""),
-            (vec![kill(7_000)], "No fault came before read #5."),
+        for (spans, starts_ms, end) in [
+            (vec![], vec![], ""),
+            (vec![kill(7_000)], vec![], "No fault was active from write #2 to read #5, or earlier."),
+            (vec![kill(100), pause(900)], vec![900], "the last one, the pause n2, had ended at 1.000 s."),
             (
-                vec![kill(100), pause(900)],
-                "The last fault before write #2, the pause n2, had ended at 1.000 s.",
+                vec![kill(100), cut(), kill(7_000)],
+                vec![1_500],
+                "was the partition cut n1 | n2, since 1.500 s.",
             ),
-            (vec![kill(100), cut(), kill(7_000)], during),
-            (vec![cut(), kill(2_500)], &format!("{during} Then came the kill n1, at 2.500 s.")),
+            (vec![kill(4_000)], vec![4_000], "the only fault was the kill n1, at 4.000 s."),
             (
-                vec![cut(), pause(3_600), kill(4_000)],
-                &format!("{during} Then came the kill n1, at 4.000 s (and 1 other fault)."),
+                vec![pause(3_600), kill(4_000)],
+                vec![3_600, 4_000],
+                "any of 2 faults may be the cause: pause n2 at 3.600 s, kill n1 at 4.000 s.",
             ),
-            (vec![kill(2_500)], "During write #2 the kill n1 began, at 2.500 s."),
-            (vec![kill(4_000)], "No fault was active during write #2. Then came the kill n1, at 4.000 s."),
+            (
+                vec![cut(), kill(2_500), kill(3_000), pause(3_600), kill(4_000)],
+                vec![1_500, 2_500, 3_000, 3_600, 4_000],
+                "any of 5 faults may be the cause; `ordeal shrink` finds which.",
+            ),
         ] {
-            assert_eq!(FaultContext::of(&[&read, &write], false, &spans).text, expected);
+            let FaultContext { text, starts_ns } = FaultContext::of(&[&read, &write], &spans);
+            assert!(text.ends_with(end) && text.is_empty() == end.is_empty(), "{text}");
+            assert_eq!(Vec::from_iter(starts_ns.iter().map(|ns| ns / 1_000_000)), starts_ms, "{text}");
         }
     }
 }

@@ -12,8 +12,14 @@ use super::check::{
     named_record,
 };
 use super::fault_context::FaultContext;
-use super::trace::{Trace, end_ns, final_reads};
+use super::interval::Scope;
+use super::mentions::Subject;
+use super::object_trace::ObjectTrace;
+use super::trace::{Trace, affected, end_ns, final_reads};
 use crate::artifacts::{AnomalyRecord, Effect, FaultSpan, Observation, Summary};
+
+/// The transactions of an anomaly that are compared. Each pair takes a pass over the history.
+const TRACED_MAX: usize = 4;
 
 /// The effect of the gravest anomaly.
 #[derive(Debug, Clone)]
@@ -24,6 +30,8 @@ pub struct Impact {
     pub(super) origin: Vec<u64>,
     /// When the faults that its sentence names began.
     pub(super) fault_starts_ns: Vec<u64>,
+    /// What to look for in the logs.
+    pub(super) subject: Subject,
     pub(super) effect: Option<Effect>,
     pub(super) sentence: String,
     pub(super) observations: Vec<Observation>,
@@ -75,7 +83,8 @@ impl Impact {
                 None => Impact::of_violation(violation, trace(&violation.operations, 1), history, spans),
             }
         } else if let Some(violation) = find(DIVERGENT) {
-            Impact::of_violation(violation, trace(&violation.operations, 2), history, spans)
+            let trace = trace(&violation.operations, 2).map(Trace::on_lagging_replica);
+            Impact::of_violation(violation, trace, history, spans)
         } else {
             let ids = &first.operations;
             let seen = || Trace::of_seen(history, operation(ids, 1)?, operation(ids, 0)?, final_from_ns);
@@ -95,7 +104,24 @@ impl Impact {
         let from_ns = operations().map(|it| it.invoked_ns).min().unwrap_or(record.at_ns);
         let until_ns = operations().map(end_ns).max().unwrap_or(record.at_ns);
         let faults = faults_around(&record.kind, &record.operations, history, spans);
-        Impact::new(record.clone(), faults, (from_ns, until_ns))
+        let subject = affected(&Vec::from_iter(operations()));
+        Impact { subject, ..Impact::new(record.clone(), faults, (from_ns, until_ns)) }
+    }
+
+    /// Describes the violation of a set, a log, a queue or a counter whose value could be followed.
+    pub(super) fn of_object(
+        violation: &Violation,
+        trace: ObjectTrace,
+        history: &History,
+        spans: &[FaultSpan],
+    ) -> Impact {
+        let Violation { kind, sentence, operations, .. } = violation;
+        let mut lead = named_record(kind, sentence, operations.clone(), history, &[]);
+        let faults = FaultContext::within(&trace.interval, spans);
+        lead.sentence = faults.after(&lead.sentence);
+        let ObjectTrace { observations, subject, window_ns, .. } = trace;
+        let effect = super::diagnosis::effect_of(kind);
+        Impact { effect, observations, subject, ..Impact::new(lead, faults, window_ns) }
     }
 
     /// Puts its anomaly at the start of a list, in place of the checker's version of it.
@@ -116,9 +142,9 @@ impl Impact {
     }
 
     fn new(lead: AnomalyRecord, faults: FaultContext, window_ns: (u64, u64)) -> Impact {
-        let (effect, sentence, observations, lasting) = Default::default();
+        let (subject, effect, sentence, observations, lasting) = Default::default();
         let (origin, fault_starts_ns) = (lead.operations.clone(), faults.starts_ns);
-        Impact { lead, origin, fault_starts_ns, effect, sentence, observations, window_ns, lasting }
+        Impact { lead, origin, fault_starts_ns, subject, effect, sentence, observations, window_ns, lasting }
     }
 
     /// `record` is the checker's anomaly about the same write. It may blame a later read than the first miss.
@@ -130,7 +156,12 @@ impl Impact {
         spans: &[FaultSpan],
     ) -> Impact {
         let (write, miss) = (trace.write.operation, trace.first_miss.operation);
-        let faults = FaultContext::of(&[write, miss], is_stale(kind), spans);
+        let scope = match kind {
+            LOST_WRITE | LOST_UPDATE => Scope::Lost,
+            DIVERGENT => Scope::Divergent,
+            _ => Scope::Stale,
+        };
+        let faults = FaultContext::within(&trace.interval(scope), spans);
         let origin = record.map(|record| record.operations.clone()).unwrap_or_default();
         // Where stale reads are permitted, only the checker's culprit proves a violation.
         let keeps_culprit = origin.first() == Some(&miss.id.0)
@@ -147,7 +178,7 @@ impl Impact {
             at_ns: record.filter(|_| keeps_culprit).map_or(end_ns(miss), |record| record.at_ns),
         };
         let plain = Impact::new(lead, faults, (write.invoked_ns, end_ns(miss)));
-        Impact { origin, observations: trace.observations(), ..plain }
+        Impact { origin, subject: trace.affected(), observations: trace.observations(), ..plain }
     }
 
     /// Describes a missed write that is not known to be lost.
@@ -213,12 +244,40 @@ impl Impact {
     }
 }
 
+/// Finds when the value went missing that one transaction of an anomaly had and a later one lacks. The transactions of
+/// a cycle may be far apart, and only bound that time.
+pub(super) fn faults_of_transactions(
+    ids: &[u64],
+    history: &History,
+    spans: &[FaultSpan],
+    final_from_ns: u64,
+) -> Option<FaultContext> {
+    let cited = Vec::from_iter(ids.iter().take(TRACED_MAX).filter_map(|&id| history.operation(OpId(id))));
+    for &later in &cited {
+        for &earlier in cited.iter().filter(|it| it.answered_ns().is_some_and(|ns| ns < later.invoked_ns)) {
+            let seen = || Trace::of_seen(history, earlier, later, final_from_ns);
+            let Some(trace) = Trace::of(history, earlier, later, final_from_ns).or_else(seen) else {
+                continue;
+            };
+            let interval = if trace.is_bypassed || trace.seen_again.is_none() {
+                trace.without_stale_reads().interval(Scope::Lost)
+            } else {
+                trace.interval(Scope::Stale)
+            };
+            return Some(FaultContext::within(&interval, spans));
+        }
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use ordeal_history::{Answer, Budget, Call, Claim, ClientId, Outcome};
 
     use super::*;
+    use crate::plan::FaultKind;
     use crate::verdict::anomalies;
+    use crate::verdict::fault_context::tests::span;
 
     /// Each step is `NODE CALL VALUE` and takes a second. The steps after `|` are final reads. A step that ends
     /// with `?` is never answered, and one with `...` overlaps the next.
@@ -327,6 +386,50 @@ mod tests {
                 "{rest}"
             );
         }
+    }
+
+    /// Step `i` begins at second `i`, and each fault lasts 100 ms.
+    #[test]
+    fn the_faults_between_the_last_sighting_and_the_first_miss_are_blamed() {
+        for (steps, faults_ms, blamed_ms) in [
+            // Neither the fault before the last sighting nor the one before the final read.
+            (
+                "n1 append a,; n1 append b,; n1 read a,b,; n1 read a,; | n1 read a,",
+                [1_500, 2_500, 3_500],
+                &[2_500][..],
+            ),
+            ("n1 write a; n1 write b; n1 read b; n1 read a; | n1 read a", [1_500, 2_500, 3_500], &[2_500]),
+            (
+                "n1 write a; n1 write b; n1 read b; n1 read a; | n1 read a",
+                [2_200, 2_500, 3_500],
+                &[2_200, 2_500],
+            ),
+            // n2 lags at first, catches up, and then loses the write that n1 keeps.
+            (
+                "n1 write a; n1 write b; n2 read a; n2 read b; n1 read b; n2 read a; | n1 read b; n2 read a",
+                [1_500, 3_500, 5_500],
+                &[3_500],
+            ),
+            // The miss on n2 may be lag, but that on n1 is not.
+            ("n1 write a; n1 write b; n2 read a; n1 read a; | n1 read a", [100, 2_200, 3_500], &[2_200]),
+            ("n1 write a; n1 write b; n1 read a; n1 read a; | n1 read a", [100, 2_200, 3_500], &[100]),
+        ] {
+            let (history, final_from_ns) = history(steps);
+            let spans = faults_ms.map(|ms| span(FaultKind::Kill, "kill n1", ms, ms + 100));
+            let report = ordeal_history::check(&history, &Budget::default(), &|_| {});
+            let anomalies = anomalies(&report, &history, &spans);
+            let impact = Impact::of(&anomalies, None, &history, &spans, final_from_ns).unwrap();
+            let found = Vec::from_iter(impact.fault_starts_ns.iter().map(|ns| ns / 1_000_000));
+            assert_eq!(found, blamed_ms, "{steps}: {}", impact.lead.sentence);
+        }
+    }
+
+    #[test]
+    fn transactions_that_are_far_apart_blame_only_the_fault_of_the_first_miss() {
+        let (history, _) = history("n1 append a,; n1 read a,; n1 append b,; n1 read b,; n1 read b,");
+        let spans = [500, 1_500, 3_500].map(|ms| span(FaultKind::Kill, "kill n1", ms, ms + 100));
+        let faults = faults_of_transactions(&[4, 0], &history, &spans, u64::MAX).unwrap();
+        assert_eq!(faults.starts_ns, [1_500_000_000]);
     }
 
     #[test]

@@ -9,6 +9,8 @@ use ordeal_history::display::{Excerpts, call_name, moment};
 use ordeal_history::models::{OpResult, TxnOp};
 use ordeal_history::{Answer, Call, History, Operation};
 
+use super::interval::{Bracket, Interval, Look, Scope};
+use super::mentions::Subject;
 use crate::artifacts::Observation;
 
 /// The characters of a value that are shown.
@@ -39,6 +41,8 @@ pub(super) struct Trace<'a> {
     pub(super) finals: Vec<(Access<'a>, bool)>,
     /// Whether a read lacks this append and has one that began after it.
     pub(super) is_bypassed: bool,
+    /// Every read that shows or misses it.
+    looks: Vec<Look<'a, Access<'a>>>,
 }
 
 impl<'a> Trace<'a> {
@@ -136,6 +140,8 @@ impl<'a> Trace<'a> {
         let later =
             Vec::from_iter(updates.iter().filter(|it| it.is_append && it.operation.invoked_ns > known_ns));
         let last_miss = reads.iter().copied().rfind(misses).unwrap_or(first_miss);
+        let mut looks = Vec::from_iter(showing.iter().map(|read| read.look(true)));
+        looks.extend(reads.iter().copied().filter(misses).map(|read| read.look(false)));
         Some(Trace {
             write,
             last_seen: before.copied().max_by_key(Access::end_ns),
@@ -144,6 +150,7 @@ impl<'a> Trace<'a> {
             disappearance,
             finals,
             is_bypassed: later.iter().any(|append| append.is_in(&last_miss)),
+            looks,
         })
     }
 
@@ -153,6 +160,26 @@ impl<'a> Trace<'a> {
             Some((seen, first_miss)) => Trace { last_seen: Some(seen), first_miss, seen_again: None, ..self },
             None => self,
         }
+    }
+
+    /// Skips the misses of the replicas that caught up, and those after which a lagging one had the write again.
+    pub(super) fn on_lagging_replica(self) -> Trace<'a> {
+        let Some((lagging, _)) = self.finals.iter().find(|(_, misses)| *misses) else { return self };
+        let first_miss = Bracket::of(&self.looks, lagging.look(false), Scope::Divergent).first_miss;
+        let last_seen = Bracket::of(&self.looks, first_miss, Scope::Lost).last_seen.map(|look| look.item);
+        Trace { last_seen, first_miss: first_miss.item, seen_again: None, ..self }
+    }
+
+    /// Returns the time from the last sighting to the first miss.
+    pub(super) fn interval(&self, scope: Scope) -> Interval {
+        let bracket = Bracket::of(&self.looks, self.first_miss.look(false), scope);
+        bracket.interval(Some(self.write.look(true)), &self.looks, scope)
+    }
+
+    /// Returns the key and the value, to look for them in the logs.
+    pub(super) fn affected(&self) -> Subject {
+        let (key, value) = (self.write.key.to_owned(), self.write.value.map(str::to_owned));
+        Subject::new([key], value, self.first_miss.operation.node.as_deref())
     }
 
     /// Returns the read that proves that the write took effect before the first miss, if no acknowledgement does.
@@ -224,7 +251,18 @@ impl<'a> Trace<'a> {
     }
 }
 
-impl Access<'_> {
+impl<'a> Access<'a> {
+    fn look(self, has_value: bool) -> Look<'a, Access<'a>> {
+        let Operation { node, invoked_ns, .. } = self.operation;
+        Look {
+            item: self,
+            node: node.as_deref(),
+            invoked_ns: *invoked_ns,
+            ended_ns: self.end_ns(),
+            has_value,
+        }
+    }
+
     pub(super) fn end_ns(&self) -> u64 {
         end_ns(self.operation)
     }
@@ -235,6 +273,17 @@ impl Access<'_> {
         let starts_element = |at: usize| !seen[..at].ends_with(char::is_alphanumeric);
         value == seen || (self.is_append && seen.match_indices(value).any(|(at, _)| starts_element(at)))
     }
+}
+
+/// Returns the keys that some operations name and the values that they write, to look for them in the logs.
+pub(super) fn affected(operations: &[&Operation]) -> Subject {
+    let written = || operations.iter().copied().flat_map(updates);
+    let accesses = written().chain(operations.iter().copied().flat_map(reads));
+    Subject::new(
+        accesses.map(|access| access.key.to_owned()),
+        written().filter_map(|update| update.value.map(str::to_owned)),
+        operations.first().and_then(|operation| operation.node.as_deref()),
+    )
 }
 
 /// Describes the values that some final reads found, in time order.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use ordeal_history::check::isolation::{self, IsolationReport, Transactions};
-use ordeal_history::check::{Analysis, Checked, Consistency, SetStatistics};
+use ordeal_history::check::{Analysis, Checked, Consistency, SetStatistics, Violation};
 use ordeal_history::display::{Row, Status, printable};
 use ordeal_history::formats::{Format, load};
 use ordeal_history::models::ModelKind;
@@ -12,15 +12,16 @@ use ordeal_history::{
     Answer, Budget, Call, Claim, ClientId, History, OpId, Operation, Outcome, Progress, Report, Verdict,
 };
 
-use super::check::{anomalies, full_stop, named_record};
+use super::check::{anomalies, faults_around, full_stop, named_record};
 use super::fault_context::FaultContext;
 use super::histories::{self, RunHistory};
 use super::history_check::{HistoryCheck, check_history};
-use super::impact::Impact;
+use super::impact::{Impact, faults_of_transactions};
 use super::kind_counts::{KindCounts, counts_of_analysis, counts_of_report};
+use super::object_trace::{self, ObjectTrace};
 use super::rules::{Rules, measure};
 use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
-use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary};
+use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary, spans};
 use crate::exit::explain;
 use crate::problem::{Problem, ProblemKind};
 
@@ -81,10 +82,13 @@ pub fn examine_analysis(dir: &RunDir, path: &Path, analysis: &Analysis) -> Optio
         true => (load(path, Some(Format::Ordeal)).ok()?.loaded.history, Some(histories::final_from_ns(dir))),
         false => (outline(&recorded.rows().ok()?), None),
     };
-    let (_, impact, counts) = examine(analysis, &history, &[], final_from_ns);
+    let spans = spans(&dir.read_events().unwrap_or_default());
+    let (_, impact, counts) = examine(analysis, &history, &spans, final_from_ns);
     let mut impact = impact?;
     if let Ok(Some(jobs)) = recorded.check_jobs() {
         jobs.locate(&mut impact);
+    } else if !recorded.record.key_value {
+        follow_object(&mut impact, analysis.violations.first(), &recorded, &history, &spans);
     }
     Some((impact, counts))
 }
@@ -229,7 +233,7 @@ fn check_one(
                 spans,
                 pipeline.final_from_ns,
             ),
-            Checked::Other(analysis) => of_analysis(*analysis, outline(&history.rows()?), spans, None),
+            Checked::Other(analysis) => of_objects(*analysis, history, spans)?,
         },
         (None, None) if history.recording.is_empty() => {
             of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans, None)
@@ -292,7 +296,7 @@ fn of_own_checker(
     let is_final =
         |id: &u64| operations.operation(OpId(*id)).is_some_and(|it| it.invoked_ns >= history.final_from_ns);
     if analysis.counterexample.is_empty() || !analysis.counterexample.iter().all(is_final) {
-        return Ok(of_analysis(analysis, operations, spans, None));
+        return of_objects(analysis, history, spans);
     }
     let mut check = of_analysis(analysis, operations, &[], None);
     if let (Some(anomaly), Some(impact)) = (check.anomalies.first_mut(), &mut check.impact) {
@@ -303,6 +307,39 @@ fn of_own_checker(
         impact.fault_starts_ns = faults.starts_ns;
     }
     Ok(check)
+}
+
+/// Describes the result for a history that is not one of keys and values.
+fn of_objects(analysis: Analysis, history: &RunHistory, spans: &[FaultSpan]) -> anyhow::Result<RunCheck> {
+    let violation = analysis.violations.first().cloned();
+    let mut check = of_analysis(analysis, outline(&history.rows()?), spans, None);
+    if let (Some(anomaly), Some(impact)) = (check.anomalies.first_mut(), &mut check.impact) {
+        follow_object(impact, violation.as_ref(), history, &check.checked.history, spans);
+        if violation.is_some() {
+            *anomaly = impact.lead.clone();
+            check.headline.clone_from(&anomaly.sentence);
+        }
+    }
+    Ok(check)
+}
+
+/// Adds to an impact what only the values of the operations show, which their `outline` lacks.
+fn follow_object(
+    impact: &mut Impact,
+    violation: Option<&Violation>,
+    history: &RunHistory,
+    outline: &History,
+    spans: &[FaultSpan],
+) {
+    // The verdict stands without these details.
+    let Ok(operations) = history.recording.operations() else { return };
+    if let (Some(model), Some(violation)) = (&history.model, violation)
+        && let Some(trace) = ObjectTrace::of(model, violation, &operations)
+    {
+        *impact = Impact::of_object(violation, trace, outline, spans);
+    } else {
+        impact.subject = object_trace::subject(&impact.lead.operations, &operations);
+    }
 }
 
 /// With `final_from_ns`, the history has the values of its operations and not only their outline.
@@ -342,16 +379,27 @@ fn examine(
         let sentence = analysis.sentence.trim_start_matches("invalid: ");
         named.push(("violation", sentence, analysis.counterexample.clone()));
     }
+    let first = named.first().cloned();
     let named = named.into_iter().take(Summary::ANOMALIES_MAX);
     let mut anomalies =
         Vec::from_iter(named.map(|(kind, sentence, ids)| named_record(kind, sentence, ids, history, spans)));
     let promised = analysis.isolation.is_none().then_some(&*analysis.violations);
-    let impact = match final_from_ns {
+    let mut impact = match final_from_ns {
         Some(from_ns) => Impact::of(&anomalies, promised, history, spans, from_ns),
         None => anomalies.first().map(|first| Impact::of_record(first, history, spans)),
     };
-    // A cycle stays the headline of a check of isolation, and the diagnosis states any loss.
-    impact.iter().filter(|_| analysis.isolation.is_none()).for_each(|impact| impact.promote(&mut anomalies));
+    if let (Some(impact), Some((kind, sentence, ids))) = (&mut impact, first) {
+        if analysis.isolation.is_none() {
+            impact.promote(&mut anomalies);
+        } else {
+            // A cycle stays the headline of a check of isolation, and the diagnosis states any loss.
+            let traced =
+                final_from_ns.and_then(|from_ns| faults_of_transactions(&ids, history, spans, from_ns));
+            let faults = traced.unwrap_or_else(|| faults_around(kind, &ids, history, spans));
+            anomalies[0].sentence = faults.after(&named_record(kind, sentence, ids, history, &[]).sentence);
+            impact.fault_starts_ns = faults.starts_ns;
+        }
+    }
     (anomalies, impact, counts_of_analysis(analysis))
 }
 

@@ -118,8 +118,9 @@ impl Comparison {
         let shared = templates[0].keys().filter(|template| templates[1].contains_key(*template));
         let shared = BTreeSet::from_iter(shared.cloned());
         // A line without a space is a frame of a stack trace.
-        let weight =
-            |it: &Template| if it.template.contains(' ') { log_templates::weight(&it.template) } else { -1.0 };
+        let weight = |it: &Template| {
+            if it.template.contains(' ') { log_templates::weight(&it.template) } else { -1.0 }
+        };
         self.templates = templates.map(|all| {
             let mut own = Vec::from_iter(all.into_values().filter(|it| !shared.contains(&it.template)));
             own.sort_by_key(|it| (Reverse(it.count), it.first.at_ns, it.template.clone()));

@@ -54,9 +54,13 @@ impl<'a> Explainer<'a> {
         };
         let Account { text, period, extent, from_ns, until_ns, neighbours } = account;
         let faults = Vec::from_iter(self.spans.iter().filter(|span| span.in_force(from_ns, until_ns)));
-        let suspects = match faults.is_empty() {
-            true => format!("No fault fell {period}{}", self.nearest_faults(from_ns, until_ns)),
-            false => format!("Faults {period}: {}", listed(&faults, LISTED_MAX, |span| fault(span))),
+        let suspects = match faults[..] {
+            [] => format!("No fault fell {period}{}", self.nearest_faults(from_ns, until_ns)),
+            [span] => format!("The only fault {period} was {}", fault(span)),
+            _ => {
+                let list = listed(&faults, LISTED_MAX, |span| fault(span));
+                format!("Any of the {} faults {period} may be the cause: {list}", faults.len())
+            }
         };
 
         let mut cited = [vec![job], neighbours].concat();
@@ -70,12 +74,12 @@ impl<'a> Explainer<'a> {
         if faults.len() > LISTED_MAX {
             lines.push(format!("the faults were {}", listed(&faults, EXPLAINED_MAX, |span| fault(span))));
         }
-        let fault_starts_ns = faults.iter().take(LISTED_MAX).map(|span| span.asked_ns()).collect();
+        let fault_starts_ns = faults.iter().map(|span| span.asked_ns()).collect();
         Explained {
             sentence: printable(&format!("{text} {suspects}{extent}")),
             lines: lines.iter().map(|line| printable(line)).collect(),
             operations,
-            window: Window { from_ns, until_ns, fault_starts_ns },
+            window: Window { from_ns, until_ns, fault_starts_ns, job: job.id },
         }
     }
 

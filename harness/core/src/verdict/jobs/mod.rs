@@ -16,6 +16,7 @@ use ordeal_history::{Counts, Verdict};
 
 use self::explain::Explainer;
 use super::impact::Impact;
+use super::mentions::Subject;
 use crate::artifacts::jobs::{JobEffect, JobsRecord, WaitEnd};
 use crate::artifacts::{FaultSpan, RunDir};
 use crate::op::Completion;
@@ -46,6 +47,7 @@ struct Window {
     from_ns: u64,
     until_ns: u64,
     fault_starts_ns: Vec<u64>,
+    job: u64,
 }
 
 /// A submission, and the times that its job ran.
@@ -72,6 +74,7 @@ impl JobsCheck {
         if let Some(window) = &self.window {
             impact.window_ns = (window.from_ns, window.until_ns);
             impact.fault_starts_ns.clone_from(&window.fault_starts_ns);
+            impact.subject = Subject::new([], [window.job.to_string()], None);
         }
     }
 }

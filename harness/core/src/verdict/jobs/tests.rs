@@ -31,6 +31,7 @@ fn judged(promise: Promise, end: Option<WaitEnd>, jobs: &str, spans: &[FaultSpan
             node: Some("n3".to_owned()),
             is_final: false,
             is_error_expected: false,
+            is_echo: false,
         });
         for run in 0..runs.parse().unwrap() {
             let node = if run == 0 { "n1" } else { "n2" }.to_owned();
@@ -107,6 +108,7 @@ fn a_violation_names_the_nodes_and_only_the_faults_of_its_window() {
             from_ns: 2 * SECOND_NS,
             until_ns: until_ms * 1_000_000,
             fault_starts_ns: vec![2_200_000_000],
+            job: 2,
         };
         assert_eq!((check.window, check.analysis.counterexample[0]), (Some(window), 1));
         let sentence = check.analysis.sentence;
