@@ -23,7 +23,8 @@ class Channel:
         sys.stdout = sys.stderr
 
     def __iter__(self) -> Iterator[Any]:
-        return map(json.loads, self._input)
+        # Ordeal writes UTF-8. Guessing the encoding of each line would slow down the steps of a model.
+        return (json.loads(line.decode()) for line in self._input)
 
     def send(self, message: object) -> None:
         self._output.write(encode(message))

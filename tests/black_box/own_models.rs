@@ -89,9 +89,9 @@ fn the_manual_works_as_written() {
 fn keys_are_checked_apart_in_each_format() {
     let Some(manual) = Manual::new() else { return };
     let mut operations =
-        vec![["put", "[:a 1]", "[:a 1]"], ["put", "[:b 2]", "[:b 2]"], ["size", "[:a nil]", "[:a 1]"]];
+        vec![["put", "[7 1]", "[7 1]"], ["put", "[8 2]", "[8 2]"], ["size", "[7 nil]", "[7 1]"]];
     manual.write_history("good.edn", &operations);
-    operations.extend([["take", "[:b nil]", "[:b 2]"], ["take", "[:b nil]", "[:b 2]"]]);
+    operations.extend([["take", "[8 nil]", "[8 2]"], ["take", "[8 nil]", "[8 2]"]]);
     manual.write_history("bad.edn", &operations);
     assert_eq!(manual.json("check good.edn --model bag.py:step", 0)["keys"], 2);
     manual.run("convert bad.edn bad.json").exits(0);
@@ -100,7 +100,7 @@ fn keys_are_checked_apart_in_each_format() {
             manual.json(&format!("check {file} --model bag.py:step"), 10)["counterexample"],
             json!([4, 3])
         );
-        manual.run(&format!("check {file} --model bag.py:step --key a")).exits(0);
+        manual.run(&format!("check {file} --model bag.py:step --key 7")).exits(0);
         assert_eq!(
             manual.json(&format!("check {file} --checker once.py:check"), 10)["counterexample"],
             json!([4, 3])
@@ -154,7 +154,7 @@ fn a_broken_program_gives_no_verdict() {
         ("--checker m.py", r#"print('{"valid": false, "operations": [99]}')"#.to_owned(), "#99"),
     ] {
         manual.0.write("m.py", &code);
-        let timeout = if code.contains("sleep") { "3s" } else { "60s" };
+        let timeout = if code.contains("sleep") { "6s" } else { "60s" };
         let mut command = manual.0.command(&format!("check bag.edn {flag} --timeout {timeout}"));
         command.env("PYTHONPATH", MODULES).env("PYTHONDONTWRITEBYTECODE", "1");
         execute(&mut command).exits(13).stderr_has(expected);

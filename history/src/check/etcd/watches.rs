@@ -204,7 +204,11 @@ impl<'a> Store<'a> {
         for kv in response.results.iter().flat_map(|result| &result.kvs).filter(|kv| kv.revision > 0) {
             match self.contradiction(&kv.key, &kv.value, kv.revision, revision) {
                 None => {
-                    self.claim(kv.revision, &kv.key, Claim { value: Some(&kv.value), by: op, is_timed: true });
+                    self.claim(
+                        kv.revision,
+                        &kv.key,
+                        Claim { value: Some(&kv.value), by: op, is_timed: true },
+                    );
                 }
                 Some((other, found)) => {
                     let (read, put) = (cite(op), change(&kv.key, Some(&kv.value)));
