@@ -114,7 +114,7 @@ fn keys_are_checked_apart_in_each_format() {
         let rows =
             manual.run(&format!("show {file} --model own.py:KeyValue --failing --json")).exits(0).stdout;
         let culprit = rows.lines().map(super::json).find(|row| row["named"] == true).unwrap();
-        assert_eq!(culprit["id"], 2, "{rows}");
+        assert_eq!(culprit["operation"], 2, "{rows}");
     }
 }
 
