@@ -2,6 +2,7 @@
 
 pub use crate::artifacts::fault_log::LoggedKinds;
 pub use crate::artifacts::fault_log::{FaultEntry, FaultLog};
+pub use crate::artifacts::jepsen::{JepsenHistory, JepsenLogs, JepsenTest};
 pub use crate::artifacts::logs::LogFollower;
 pub use crate::artifacts::require::Limit;
 pub use crate::artifacts::result::RunResult;
@@ -25,9 +26,9 @@ pub use crate::plan::typed_fault::TypedFault;
 pub use crate::problem::signature::{LOST, panic_site};
 pub use crate::problem::{LOG_BYTES_MAX, Problem, ProblemKind};
 pub use crate::report::bands::Band;
-pub use crate::report::compare::Comparison;
+pub use crate::report::compare::{Comparison, Side};
 pub use crate::report::entry::Entry;
-pub use crate::report::errors::ErrorCount;
+pub use crate::report::errors::{ErrorCount, error_excerpt};
 pub use crate::report::filter::{Filter, Selection};
 pub use crate::report::listing::{FileListing, Listing};
 pub use crate::report::page::{PAGE_VERSION, STYLE, file_page, html_around, html_filtered, unchecked_page};
@@ -54,6 +55,7 @@ pub use crate::verdict::requests::requests;
 pub use crate::verdict::require::check_limits;
 pub use crate::verdict::workload::{anomalies_of, examine_analysis, outline, ranked, recorded};
 pub use crate::workload::load::trial;
+pub use crate::workload::own_check::{OwnCheck, OwnHistory};
 
 macro_rules! expose {
     ($($name:ident = $($path:ident)::+;)*) => {$(

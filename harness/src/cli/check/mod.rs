@@ -55,6 +55,10 @@ const RESUME_VARIABLE: &str = "ORDEAL_CHECK_RESUME";
       check a Jepsen test whose registers start at 0
   ordeal check history.edn --model list-append -c snapshot-isolation
       look for the anomalies that snapshot isolation forbids
+  ordeal check history.edn --model model.py:step
+      check for linearizability against your own model (docs/own-models.md)
+  ordeal check history.edn --checker './checker --quick'
+      let your own program judge the whole history
   ordeal check latest -c durable
       allow stale reads, and look for lost writes and replicas that diverge
   ordeal check history.jsonl --key k1 --key k7 --timeout 10m --json
@@ -78,7 +82,7 @@ Models (docs/checking.md, docs/models.md):
   bank-total[=SUM]          the balances always have the same sum
   list-append, rw-register  Elle's transactions, at any isolation level
   txn                       transactions that may have guards or repeat values
-  etcd                      the report of an etcd robustness test
+  etcd                      the requests and watches of an etcd robustness test
   echo, unique-ids, g-set,  Maelstrom's workloads (docs/maelstrom.md)
   pn-counter, kafka
 
@@ -89,7 +93,8 @@ Consistency models (-c), for key-value, set, counter, queue and log histories:
   acknowledged              reads may be stale, but no acknowledged write is lost
 
 Exit codes: 0 valid, 10 invalid, 15 an availability requirement is not met, 11 unknown, 3 a file is missing or \
-damaged, 2 a flag is wrong or a key does not occur. For several files, the first of 10, 15, 11, 3, 2, 0 that applies.")]
+damaged, 2 a flag is wrong or a key does not occur, 13 your own model or checker failed. For several files, the first of \
+10, 13, 15, 11, 3, 2, 0 that applies.")]
 pub struct CheckArgs {
     /// History files of any format (docs/formats.md), `-` for standard input, or names or paths of runs
     #[arg(value_name = "FILE|RUN", required = true)]
@@ -271,7 +276,9 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
     }
     require(&mut stored, &args.require, what)?;
     let shards = stored.as_ref().map(|stored| stored.shards);
-    let (mut checked, requests) = if subject.own.is_none() && spill::is_large(&subject.pipeline)? {
+    let mut loaded_caveats = ordeal_history::formats::Caveats::default();
+    let is_built_in = subject.own.is_none() && subject.program.is_none();
+    let (mut checked, requests) = if is_built_in && spill::is_large(&subject.pipeline)? {
         let (partial, warnings, observed) = spill::check(subject, shards)?;
         let (mut checked, requests) = Checked::from_key_results(subject, partial, warnings);
         if let Some(reason) = observed.warning().filter(|_| checked.verdict == RunVerdict::Valid) {
@@ -281,7 +288,8 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
         (checked, requests)
     } else {
         match subject.check_in_memory()? {
-            check::Checked::Keys(imported, _, report) => {
+            check::Checked::Keys(imported, caveats, report) => {
+                loaded_caveats = caveats;
                 let mut partial =
                     PartialCheck::of_run(shards).with_final_reads(subject.pipeline.final_from_ns);
                 partial.add(&imported.loaded.history, report, &subject.spans);
@@ -328,7 +336,7 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
         checked.isolation.iter().flat_map(|report| &report.anomalies).flat_map(|it| &it.transactions);
     let anomalies = checked.anomalies.iter().flat_map(|anomaly| &anomaly.operations);
     let cited = checked.counterexample.iter().chain(anomalies).copied().chain(transactions.map(|txn| txn.id));
-    checked.origins = CitedOrigins::of(subject, cited);
+    checked.origins = CitedOrigins::of(subject, &loaded_caveats, cited);
     checked.exit = code_of(&checked.causes());
     Ok(checked)
 }

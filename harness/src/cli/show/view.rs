@@ -12,7 +12,7 @@ use ordeal_history::formats::FaultNote;
 use ordeal_history::{ClientId, Operation, Verdict};
 
 use super::ShowArgs;
-use super::table::{Row, aligned, generic_row, key_value_row};
+use super::table::{Listed, Row, aligned, generic_row, key_value_row};
 use crate::artifacts::{Operations, RunDir};
 use crate::cli::input::{Subject, warn};
 use crate::cli::output::{json_lines, print, print_json};
@@ -117,6 +117,11 @@ impl<'a> View<'a> {
                         prose(format!("… and {}: raise --limit", counted(hidden, "earlier operation")))
                     }));
                 }
+                // After one line for each operation, the user's own model says what it expected.
+                if self.subject.program.is_some() {
+                    let notes = analysis.explanation.iter().skip(analysis.counterexample.len());
+                    text.extend(notes.map(|note| prose(format!("  {note}"))));
+                }
                 for violation in analysis.violations.iter().skip(1) {
                     text += &prose(format!("{}: {}", violation.kind, violation.sentence));
                 }
@@ -134,7 +139,7 @@ impl<'a> View<'a> {
         &self,
         file: &'b FileListing,
         is_selected: impl Fn(u64) -> bool + 'b,
-    ) -> Box<dyn Iterator<Item = display::Row> + 'b> {
+    ) -> Box<dyn Iterator<Item = Listed> + 'b> {
         let chars = self.value_chars();
         match &file.operations {
             Listing::Keys(history) => {
@@ -143,7 +148,7 @@ impl<'a> View<'a> {
                 Box::new(history.operations.iter().filter(move |op| is_selected(op.id.0)).map(row))
             }
             Listing::Rows(rows) => {
-                let finish = move |row| generic_row(row, |text| shortened(text, 2 * chars));
+                let finish = move |row| generic_row(row, 2 * chars, |text| shortened(text, 2 * chars));
                 Box::new(rows.iter().filter(move |row| is_selected(row.id)).map(finish))
             }
         }
@@ -159,7 +164,7 @@ impl<'a> View<'a> {
         HistoryContext { bands, names, origins: self.subject.origins(id_max) }
     }
 
-    fn overview(&self, rows: impl Iterator<Item = display::Row>, errors: &[ErrorCount]) -> CommandResult {
+    fn overview(&self, rows: impl Iterator<Item = Listed>, errors: &[ErrorCount]) -> CommandResult {
         let (mut operations, mut clients, mut keys) =
             (Operations::default(), BTreeSet::new(), BTreeMap::new());
         let (mut from_ns, mut until_ns) = (u64::MAX, 0);
@@ -205,7 +210,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns the rows of a counterexample, with long values shortened around the elements that it turns on.
-    fn cited(&self, file: &FileListing, ids: &[u64], analysis: &Analysis) -> Vec<display::Row> {
+    fn cited(&self, file: &FileListing, ids: &[u64], analysis: &Analysis) -> Vec<Listed> {
         let ids = BTreeSet::from_iter(ids);
         let rows = match &file.operations {
             Listing::Rows(rows) => Vec::from_iter(rows.iter().filter(|row| ids.contains(&row.id))),
@@ -224,7 +229,7 @@ impl<'a> View<'a> {
         let excerpts = Excerpts::new(values, &analysis.sentence, chars_max);
         let anomaly = analysis.isolation.as_ref().and_then(|report| report.anomalies.first());
         let finished = |row: &display::Row| {
-            let mut finished = generic_row(row, |text| excerpts.cut(text));
+            let mut finished = generic_row(row, chars_max, |text| excerpts.cut(text));
             // Only the isolation checker knows which parts of a transaction its anomaly involves.
             let txn = anomaly.and_then(|anomaly| anomaly.transactions.iter().find(|txn| txn.id == row.id));
             if let Some(txn) = txn.filter(|_| row.status == Status::Ok && row.result.len() > chars_max) {
@@ -246,7 +251,7 @@ impl<'a> View<'a> {
 
     fn table(
         &self,
-        mut rows: impl Iterator<Item = display::Row>,
+        mut rows: impl Iterator<Item = Listed>,
         context: &HistoryContext,
         named: &[u64],
         open: &[u64],
