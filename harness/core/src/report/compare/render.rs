@@ -197,9 +197,9 @@ impl Comparison {
     }
 }
 
-/// Returns the values of a setting, with a dash for one that is absent.
+/// Returns the values of a setting, with a dash for one that is absent. A hyphen would match that of a flag.
 fn shown(values: &[Option<String>; 2]) -> [&str; 2] {
-    values.each_ref().map(|value| value.as_deref().unwrap_or("-"))
+    values.each_ref().map(|value| value.as_deref().unwrap_or("–"))
 }
 
 fn row([one, other]: [String; 2], name: &str) -> [String; 3] {
