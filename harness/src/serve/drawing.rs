@@ -160,7 +160,7 @@ mod tests {
         thread::scope(|scope| {
             for _ in 0..SLOW_SLOTS {
                 scope.spawn(|| {
-                    assert_eq!(endless_check(&drawing, &|| have_left.load(Ordering::Relaxed)), Some(503))
+                    assert_eq!(endless_check(&drawing, &|| have_left.load(Ordering::Relaxed)), Some(503));
                 });
             }
             wait_until(|| free(&drawing.slow) == 0 && free(&drawing.quick) == QUICK_SLOTS);
