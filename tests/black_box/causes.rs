@@ -106,8 +106,11 @@ fn a_lost_element_leads_to_the_fault_before_its_first_miss_and_to_the_line_that_
         fails_over = false"#,
     );
     example.write("faults", "set strategy aimed\nset time 4s\n1 kill n1 for 0.1\n3 pause n1 for 0.2\n");
-    let text = example.run("run --system system.toml --nodes 1 --schedule faults --keys 2").exits(10).stdout;
-    let summary = example.json("show --json", 0);
+    let text = example
+        .run("run --system system.toml --nodes 1 --schedule faults --keys 2 --rate 40")
+        .exits(10)
+        .stdout;
+    let summary = example.json("show", 0);
     let (headline, diagnosis) = (summary["sentence"].as_str().unwrap(), &summary["diagnosis"]);
     assert_eq!(roles(diagnosis).last(), Some(&"final read"), "{diagnosis:#}");
 
@@ -120,7 +123,7 @@ fn a_lost_element_leads_to_the_fault_before_its_first_miss_and_to_the_line_that_
     let suspects_ns = Vec::from_iter(starts_ns.filter(|start_ns| *start_ns <= missed_ns));
     assert_eq!(diagnosis["suspects_ns"], serde_json::json!(suspects_ns), "{diagnosis:#}");
     assert_eq!([headline.contains("kill n1"), headline.contains("pause n1")], [true, suspects_ns.len() == 2]);
-    assert_eq!(example.json("check latest --json", 10)["diagnosis"], *diagnosis);
+    assert_eq!(example.json("check latest", 10)["diagnosis"], *diagnosis);
 
     let best = &diagnosis["rare_lines"][0];
     let line = format!("no snapshot holds {}", best["mentions"].as_str().unwrap());

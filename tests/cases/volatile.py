@@ -1,15 +1,17 @@
-"""Usage: volatile.py IP. Serves sets and keys from memory, so a restart loses all. It then logs what it cannot find."""
+"""Usage: volatile.py IP. Serves sets and keys from memory, so a restart loses all. It then logs what it had."""
 
 import json
 import pathlib
 import socketserver
 import sys
 import threading
+import time
 from typing import Any
 
-marker = pathlib.Path("started")
-has_restarted = marker.exists()
-marker.touch()
+for known in pathlib.Path().glob("*.known"):
+    print(f"WARN - no snapshot holds {known.stem}")
+    # A line gets its time when it arrives, which must be before the first reply.
+    time.sleep(0.05)
 objects: dict[str, Any] = {}
 lock = threading.Lock()
 
@@ -17,8 +19,7 @@ lock = threading.Lock()
 def answer(request: dict[str, Any]) -> Any:
     key = request["key"]
     print(f"INFO - serving {request['f']} on {key}")
-    if has_restarted and key not in objects:
-        print(f"WARN - no snapshot holds {key}")
+    pathlib.Path(f"{key}.known").touch()
     if request["f"] == "read":
         return objects.get(key, [] if "workload" in request else None)
     if "workload" in request:

@@ -15,6 +15,8 @@ const LINES_MAX: usize = 8;
 const TEXT_CHARS_MAX: usize = 1_000;
 /// A routine kind with more lines outside the window says nothing about it.
 const OUTSIDE_MAX: u64 = 12;
+/// Without a fault, a kind is new only if it first appeared this shortly before the failure.
+const RECENT_NS: u64 = 1_000_000_000;
 /// One event often logs many lines. Of those that lie this close on one node, two are reported.
 const BURST_LINES: u64 = 30;
 /// A longer message is a dump of some state, which a reader cannot take in.
@@ -100,9 +102,10 @@ impl<'a> Search<'a> {
         chosen
     }
 
-    /// Returns when the baseline ends: at the first fault, or else at the window.
+    /// Returns when the baseline ends: at the first fault, or else shortly before the failure.
     fn baseline_ns(&self) -> u64 {
-        self.faults.iter().map(FaultSpan::asked_ns).fold(self.from_ns, u64::min)
+        let first_ns = self.faults.iter().map(FaultSpan::asked_ns).filter(|ns| *ns <= self.until_ns).min();
+        first_ns.unwrap_or(self.from_ns.max(self.until_ns.saturating_sub(RECENT_NS)))
     }
 
     fn add(&self, kind: &mut Kind<'a>, mut line: LogLine, baseline_ns: u64) {
@@ -137,8 +140,9 @@ impl<'a> Search<'a> {
         let mut score = weight(&line.text);
 
         // Naming the subject counts most, except in a kind that is logged for every request.
+        let routine: u64 = kind.baseline.values().map(|it| it.count).sum();
         let is_access_log = match kind.first_ns {
-            Some(_) => is_frequent && kind.baseline.values().map(|it| it.count).sum::<u64>() > REPEATS_MAX,
+            Some(_) => routine > REPEATS_MAX && kind.inside + kind.outside > OUTSIDE_MAX,
             None => kind.inside > OUTSIDE_MAX,
         };
         let mention = match mention {
