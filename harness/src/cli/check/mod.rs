@@ -446,9 +446,11 @@ impl Checked {
         };
         let mut sentence = full_stop(rest);
         // The run's own result knows which words are Ordeal's, and so can name the nodes in them.
-        if let Some(Ok(RunState::Judged(summary))) = self.run.as_ref().map(RunDir::state)
-            && summary.sentence == sentence
+        // Its first sentence identifies the anomaly. An earlier release worded those on the faults differently.
+        if let Some(Ok(RunState::Judged(mut summary))) = self.run.as_ref().map(RunDir::state)
+            && summary.sentence.split(". ").next() == sentence.split(". ").next()
         {
+            summary.sentence = sentence;
             sentence = RunResult::of(&summary).named().summary.sentence;
         }
         printable(&format!("{verdict}: {sentence}"))
