@@ -124,9 +124,7 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
     let excerpts = diagnosis.map(|diagnosis| excerpts(export, diagnosis)).unwrap_or_default();
     if !excerpts.is_empty() {
         blocks.push("## Log excerpts".to_owned());
-        blocks.push(
-            "Lines marked `>` name the affected data, or are unusual in this run.".to_owned(),
-        );
+        blocks.push("Lines marked `>` name the affected data, or are unusual in this run.".to_owned());
         blocks.push(block(excerpts));
     }
     blocks.push("## Files".to_owned());

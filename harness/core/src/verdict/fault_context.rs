@@ -129,8 +129,13 @@ impl FaultContext {
 }
 
 fn list(spans: &[&FaultSpan]) -> String {
-    Vec::from_iter(spans.iter().map(|span| format!("{} at {}", span.name, moment(span.asked_ns()))))
-        .join(", ")
+    let mut entries = Vec::new();
+    for span in spans {
+        // The name of a partition, such as `cut n1 | n2`, does not say what it is.
+        let name = if span.kind == FaultKind::Partition { title(span) } else { span.name.clone() };
+        entries.push(format!("{name} at {}", moment(span.asked_ns())));
+    }
+    entries.join(", ")
 }
 
 /// Orders faults by how likely they are to cost data.
