@@ -95,6 +95,17 @@ fn runs_with_and_without_version_1_of_the_problems_file_have_their_signatures() 
     }
 }
 
+#[test]
+fn a_run_with_version_1_of_the_warnings_and_availability_files_shows_both() {
+    let dir = super::causes::unpack("tests/releases/warnings-1/run.tar.xz");
+    let shown = json(&execute(ordeal(["show", "--json"]).arg(dir.path().join("run"))).exits(0).stdout);
+    let warnings = shown["warning_details"].as_array().unwrap();
+    let kinds = Vec::from_iter(warnings.iter().map(|warning| &warning["kind"]));
+    assert_eq!(kinds, ["dead-thread", "extra-leaders", "no-writes"]);
+    assert_eq!(shown["write_availability"]["worst"][0]["gap"]["ns"], 68_278_164);
+    assert_eq!(shown["read_availability"]["worst"][0]["gap"]["ns"], 1_547_491);
+}
+
 /// Runs the script of a release whose archive has a crash test.
 fn check_release(commit: &str) {
     if require(&[Need::SimulatedDisks, Need::Program("python3")]) {
