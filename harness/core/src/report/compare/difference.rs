@@ -155,10 +155,10 @@ mod tests {
         );
         assert_eq!(html("kill,ü", "kill,ü,pause"), ["kill,ü", "kill,ü<mark>,pause</mark>"]);
         assert_eq!(
-            html("1 x=5 y=1 5", "2 x=1 y=5 2"),
+            html("a x=5 y=1 b", "c x=1 y=5 d"),
             [
-                "<mark>1</mark> x=<mark>5</mark> y=<mark>1</mark> <mark>5</mark>",
-                "<mark>2</mark> x=<mark>1</mark> y=<mark>5</mark> <mark>2</mark>"
+                "<mark>a</mark> x=<mark>5</mark> y=<mark>1</mark> <mark>b</mark>",
+                "<mark>c</mark> x=<mark>1</mark> y=<mark>5</mark> <mark>d</mark>"
             ]
         );
         assert_eq!(html("a a", "a a a"), ["a a", "a a<mark> a</mark>"]);
