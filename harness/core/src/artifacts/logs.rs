@@ -24,7 +24,7 @@ use crate::plan::NodeNames;
 const LOG_FILES: [&str; 2] = ["log.old", "log"];
 /// Longer lines are split.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
-/// What follows the name of a node in the lines that mark its start and its exit.
+/// The words after the name of a node in the lines that mark its start and its exit.
 const START_MARK: &str = " starts as pid ";
 const EXIT_MARK: &str = " has ended: ";
 

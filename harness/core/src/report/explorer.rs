@@ -24,7 +24,7 @@ const TIMELINE: &str = include_str!("timeline/frame.html");
 /// The id of the element that has the history.
 pub(super) const DATA_ID: &str = "picture-data";
 
-/// What a page shows besides the views of its history. The strings are HTML.
+/// The contents of a page besides the views of its history. The strings are HTML.
 #[derive(Default)]
 pub(super) struct Explorer {
     pub warnings: Warnings,

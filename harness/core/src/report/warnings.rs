@@ -12,12 +12,12 @@ const ALERTS_MAX: usize = 3;
 /// The stack traces on a page.
 const TRACES_MAX: usize = 20;
 
-/// What a reader should know besides the verdict.
+/// The warnings that accompany the verdict.
 #[derive(Default)]
 pub(super) struct Warnings {
     /// The gravest first.
     lines: Vec<String>,
-    /// What to try next.
+    /// Advice on the next step.
     advice: Vec<String>,
     traces: Vec<Trace>,
 }

@@ -50,7 +50,7 @@ static HEADERS: LazyLock<Vec<(Regex, Runtime)>> = LazyLock::new(|| {
 /// A report of an uncaught error. Its texts are safe for a terminal.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Uncaught {
-    /// What has died, such as `thread "raft"`.
+    /// The thread or task that has died, such as `thread "raft"`.
     pub(crate) subject: String,
     /// The error and the frame that raised it.
     pub(crate) error: String,

@@ -30,7 +30,7 @@ pub struct Impact {
     pub(super) origin: Vec<u64>,
     /// When the faults that its sentence names began.
     pub(super) fault_starts_ns: Vec<u64>,
-    /// What to look for in the logs.
+    /// The terms to search for in the logs.
     pub(super) subject: Subject,
     pub(super) effect: Option<Effect>,
     pub(super) sentence: String,

@@ -27,7 +27,7 @@ const REPEATS_MAX: u64 = 3;
 /// Fewer words than this are shared by chance.
 const SHARED_WORDS_MIN: usize = 4;
 
-/// What is known of a failure.
+/// The known facts of a failure.
 pub(super) struct Search<'a> {
     pub(super) subject: &'a Subject,
     /// The time in which the cause lies. Lines without a time all count as inside.

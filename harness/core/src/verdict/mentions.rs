@@ -11,7 +11,7 @@ const DISTINCT_DIGITS_MIN: usize = 7;
 const KEY_LABELS: [&str; 8] = ["key", "queue", "set", "list", "topic", "counter", "register", "account"];
 const VALUE_LABELS: [&str; 8] = ["value", "val", "element", "item", "message", "msg", "job", "task"];
 
-/// What an anomaly is about.
+/// The subject of an anomaly.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Subject {
     keys: Vec<String>,

@@ -26,7 +26,7 @@ pub(super) struct Span {
     pub(super) last_ns: i64,
 }
 
-/// What to add to the timestamps of a node's log to get those of the test's own.
+/// The offset from the timestamps of a node's log to those of the test's own.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Shift {
     pub(super) days_ns: i64,

@@ -40,7 +40,7 @@ pub struct JepsenLogs {
 struct LogFile {
     node: Arc<str>,
     path: PathBuf,
-    /// What to add to a timestamp to get the time of the history, if that is known.
+    /// The offset from a timestamp to the time of the history, if that is known.
     offset_ns: Option<i64>,
     /// Whether the entries of the nemesis stay among its lines. Those of clients never do.
     keeps_faults: bool,

@@ -12,7 +12,7 @@ use crate::exit::Cause;
 use crate::report::bands::Band;
 use crate::report::listing::Listing;
 
-/// What a run or a test has recorded.
+/// The recorded data of a run or a test.
 pub struct Side {
     pub(super) path: PathBuf,
     /// The directory as its logs name it.

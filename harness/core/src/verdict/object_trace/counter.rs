@@ -1,4 +1,4 @@
-//! What the reads of a growing counter show about its adds.
+//! Infers from the reads of a growing counter which of its adds they include.
 //!
 //! Adds have no identity. A read misses one if it is below the sum of those that were acknowledged before it began.
 //! An add that overlaps a read can hide such a deficit, so a sighting must cover the overlapping adds too.
