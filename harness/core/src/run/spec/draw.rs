@@ -37,8 +37,11 @@ const WRITE_ONCE_PER_SECOND: u64 = 60;
 const BURST_PERIOD_MS: Range<f64> = 200.0..2_000.0;
 const ACTION_INTERVAL_MS: Range<f64> = 200.0..5_000.0;
 const ACTION_OFF_PROBABILITY: f64 = 0.25;
-const ALL_KINDS_PROBABILITY: f64 = 0.2;
-const NO_CRASHES_PROBABILITY: f64 = 0.3;
+/// The shares of the runs with all kinds, with a few that include disk faults, and without crashes. The other runs have
+/// crashes on sound disks.
+const ALL_KINDS_SHARE: f64 = 0.2;
+const DISK_SHARE: f64 = 0.3;
+const NO_CRASHES_SHARE: f64 = 0.25;
 const SURVIVABLE_PROBABILITY: f64 = 0.7;
 /// The most kinds that a run draws, unless it gets all.
 const KINDS_MAX: usize = 4;
@@ -52,12 +55,24 @@ pub(super) fn generator_of(layer: &Layer, variation: Variation) -> Option<Pcg64M
     layer.options.varies(variation).then(|| generator(seed, Stream::Lane(variation as u32)))
 }
 
-/// Maps a seed to a number from 0 to 1, such that any few consecutive seeds spread evenly. A short night has few runs,
-/// and independent draws could all fall on one side.
-pub(super) fn evenly(seed: u64) -> f64 {
-    /// 2^64 divided by the golden ratio, as in Fibonacci hashing.
-    const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
-    seed.wrapping_mul(STEP) as f64 / u64::MAX as f64
+/// A condition that takes turns over consecutive seeds. A short night has few runs, and independent draws could all fall
+/// on one side.
+#[derive(Clone, Copy)]
+pub(super) enum Rotation {
+    ClusterSize,
+    FaultKinds,
+}
+
+impl Rotation {
+    /// Maps a seed to a number from 0 to 1, such that any few consecutive seeds spread evenly.
+    pub(super) fn position(self, seed: u64) -> f64 {
+        // The fractions of unrelated irrational numbers, so that the conditions meet in every combination.
+        let step: u64 = match self {
+            Rotation::ClusterSize => 0x9E37_79B9_7F4A_7C15, // The golden ratio.
+            Rotation::FaultKinds => 0xBB67_AE85_84CA_A73B,  // The square root of 3.
+        };
+        seed.wrapping_mul(step) as f64 / u64::MAX as f64
+    }
 }
 
 /// Draws the rate. Commands and jobs queue up beyond the usual one, so they get no more.
@@ -133,21 +148,31 @@ pub(super) fn action_intervals(system: &Capabilities, rng: &mut Pcg64Mcg) -> Vec
 }
 
 /// Narrows the available kinds to a few families, and to those that are `required`.
-pub(super) fn fault_kinds(available: KindSet, required: &[FaultKind], rng: &mut Pcg64Mcg) -> KindSet {
+pub(super) fn fault_kinds(
+    available: KindSet,
+    required: &[FaultKind],
+    seed: u64,
+    rng: &mut Pcg64Mcg,
+) -> KindSet {
     // 1. Some scripts need many kinds at once.
-    if rng.random_bool(ALL_KINDS_PROBABILITY) {
+    let position = Rotation::FaultKinds.position(seed);
+    if position < ALL_KINDS_SHARE {
         return available;
     }
 
-    // 2. A restart clears the state in memory, in which many bugs build up. A single node has little else to offer.
+    // 2. Only disk faults run a node's error handling, but they hide other bugs by ending its process. Any restart clears
+    // the state in memory, in which many bugs build up. A single node has little else to offer.
     let mut families = available.families();
-    if rng.random_bool(NO_CRASHES_PROBABILITY) && families.contains(&Partition) {
+    let has_disk_faults = position < ALL_KINDS_SHARE + DISK_SHARE && families.contains(&Disk);
+    if position >= 1.0 - NO_CRASHES_SHARE && families.contains(&Partition) {
         families.retain(|family| !CRASHES.contains(family));
+    } else {
+        families.retain(|family| *family != Disk);
     }
 
     // 3. Take one main kind: a crash, if the run may have one.
     let weight = |family: &FaultKind| match family {
-        Kill | Partition | Disk => 6,
+        Kill | Partition => 6,
         Power | Pause => 4,
         Packets | Members | Transfer => 2,
         _ => 1,
@@ -159,6 +184,9 @@ pub(super) fn fault_kinds(available: KindSet, required: &[FaultKind], rng: &mut 
     }
     let Ok(&first) = main.choose_weighted(rng, weight) else { return available };
     let mut chosen = [required, &[first]].concat();
+    if has_disk_faults {
+        chosen.push(Disk);
+    }
 
     // 4. Mostly add one that a node survives. It then catches up by other code, and no start takes the run's time.
     let mut survivable = families.clone();
@@ -172,8 +200,9 @@ pub(super) fn fault_kinds(available: KindSet, required: &[FaultKind], rng: &mut 
     }
 
     // 5. Add a few others, and the kinds that a migration needs.
+    let others_min = if has_disk_faults { 0 } else { 1 };
     let others_max = KINDS_MAX - (chosen.len() - required.len());
-    for _ in 0..rng.random_range(1..=others_max) {
+    for _ in 0..rng.random_range(others_min..=others_max) {
         families.retain(|family| !chosen.contains(family));
         if let Ok(&family) = families.choose_weighted(rng, weight) {
             chosen.push(family);
@@ -236,9 +265,23 @@ mod tests {
 
     #[test]
     fn any_three_consecutive_seeds_fall_on_both_sides_of_a_half() {
-        for first in 0..1_000 {
-            let low = (first..first + 3).filter(|seed| evenly(*seed) < 0.5).count();
-            assert!(low == 1 || low == 2, "from seed {first}");
+        for rotation in [Rotation::ClusterSize, Rotation::FaultKinds] {
+            for first in 0..1_000 {
+                let low = (first..first + 3).filter(|seed| rotation.position(*seed) < 0.5).count();
+                assert!(low == 1 || low == 2, "from seed {first}");
+            }
+        }
+    }
+
+    #[test]
+    fn any_three_consecutive_runs_have_one_with_disk_faults_and_one_without() {
+        let has_disk_faults = |seed: &u64| {
+            let kinds = fault_kinds(KindSet::all(), &[], *seed, &mut generator(*seed, Stream::Swarm));
+            kinds.families().contains(&Disk)
+        };
+        for first in 0..300 {
+            let runs = (first..first + 3).filter(has_disk_faults).count();
+            assert!(runs == 1 || runs == 2, "from seed {first}");
         }
     }
 
@@ -248,8 +291,8 @@ mod tests {
         let mut few = 0;
         let mut without_crashes = 0;
         for seed in 0..300 {
-            let families =
-                fault_kinds(available, &[FaultKind::Clocks], &mut generator(seed, Stream::Swarm)).families();
+            let mut rng = generator(seed, Stream::Swarm);
+            let families = fault_kinds(available, &[FaultKind::Clocks], seed, &mut rng).families();
             assert!(
                 families.contains(&FaultKind::Clocks)
                     && families.iter().any(|kind| MAIN_KINDS.contains(kind))

@@ -164,7 +164,7 @@ impl Adapter for FileAdapter {
         } else {
             LARGE_CLUSTER_SHARE_WITHOUT_FAILOVER
         };
-        if draw::evenly(layer.settings().seed) < share && can_grow {
+        if draw::Rotation::ClusterSize.position(layer.settings().seed) < share && can_grow {
             layer.overrides.nodes.get_or_insert(LARGE_CLUSTER);
         }
         let usual = self.defaults.workload_name();

@@ -222,7 +222,8 @@ impl Request {
             let usable = available.kinds.filter(|kind| {
                 wanted.named.contains(kind) || roles.iter().any(|role| role.kinds().can_inject(kind))
             });
-            available.kinds = draw::fault_kinds(usable, &self.required_families(options), &mut rng);
+            let required = self.required_families(options);
+            available.kinds = draw::fault_kinds(usable, &required, settings.seed, &mut rng);
             if !available.kinds.families().contains(&FaultKind::Power) {
                 options.audit = self.flags.options.audit;
             }
