@@ -271,8 +271,12 @@ impl Chooser {
         }
         let step = |verb| WalkStep::new(verb, last.node);
         let is_at_call = last.strike.as_ref().is_some_and(|strike| strike.trigger.is_of_disks());
-        if (is_at_call || has_interrupted_action) && Verb::Restart.is_allowed(&cx.settings.faults) {
-            // Maintenance meets the files that the crash has left, and a start loads the result.
+        let is_disk_fault =
+            last.degradation.as_ref().is_some_and(|fault| fault.kind.family == FaultKind::Disk);
+        if (is_at_call || is_disk_fault || has_interrupted_action)
+            && Verb::Restart.is_allowed(&cx.settings.faults)
+        {
+            // Maintenance meets the faulty disk or the files that the crash has left, and a start loads the result.
             let mut actions = cx.allowed_actions();
             actions.shuffle(&mut self.rng);
             // An action that was interrupted is retried last, when its leftovers are most out of date.
