@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::example::Example;
+use super::example::{Example, timed_episodes};
 use super::{execute, json};
 
 fn replicas() -> Option<Example> {
@@ -75,6 +75,17 @@ fn a_step_or_an_action_that_cannot_work_is_refused() {
         example.write("schedule", line);
         example.run("run --dry-run --net proxy --schedule schedule").exits(2).reports_error(expected);
     }
+}
+
+#[test]
+fn a_single_node_that_never_claims_to_lead_is_still_attacked() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    example.edit("system.toml", "expect = \"primary\"", "expect = \"clustered\"");
+    example.write("schedule", &timed_episodes("set nodes 1\nset time 1s", &["crash-node"]));
+    assert_eq!(
+        example.json("run --system . --schedule schedule", 0)["coverage"]["episodes"][0]["reached"],
+        true
+    );
 }
 
 #[test]

@@ -24,14 +24,21 @@ impl Leaders {
     /// Returns what the probes show of each role.
     pub(crate) fn of(cluster: &Cluster) -> Vec<Leaders> {
         let views = cluster.views();
-        let of_role = |index| {
+        let of_role = |index: usize| {
             let own = || views.values().filter(move |view| cluster.role_index(view.node) == index);
             let leads = |view: &&NodeView| {
                 view.groups.iter().any(|it| it.group == cluster.group_of(view.node) && it.leads)
             };
-            let (others, followers) = Default::default();
-            let (has_probe, is_sharded) = (own().next().is_some(), own().filter(leads).count() > 1);
-            Leaders { has_probe, is_sharded, others, followers, is_certain: false }
+            let claims = own().filter(leads).count();
+            // A server that runs alone may have no notion of a leader.
+            let is_standalone = cluster.roles()[index].nodes.len() == 1 && claims == 0;
+            Leaders {
+                has_probe: own().next().is_some() && !is_standalone,
+                is_sharded: claims > 1,
+                others: BTreeMap::new(),
+                followers: BTreeSet::new(),
+                is_certain: false,
+            }
         };
         (0..cluster.roles().len()).map(of_role).collect()
     }
