@@ -1,5 +1,7 @@
 //! Ranks the checker's anomalies, and relates each to the faults that were active.
 
+use std::cmp::Reverse;
+
 use ordeal_history::{Anomaly, AnomalyKind, History, OpId, Operation, Report, Verdict};
 
 use super::fault_context::FaultContext;
@@ -94,9 +96,19 @@ pub(super) fn is_stale(kind: &str) -> bool {
     [STALE_READ, NON_MONOTONIC].contains(&kind)
 }
 
+/// The criteria for the headline, in order of importance.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Significance {
+    is_worse: bool,
+    fault_rank: u8,
+    is_stale: bool,
+    suspects: Reverse<usize>,
+}
+
 /// Ranks data loss above staleness, then by fault: the replying node was cut off, a partition, any fault.
-/// Stale reads come by the thousand, and most show only ordinary replication lag.
-fn significance(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> (bool, u8, bool) {
+/// Stale reads come by the thousand, and most show only ordinary replication lag. Of equal anomalies, the one with the
+/// fewest suspect faults points best at its cause.
+fn significance(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> Significance {
     let is_stale = anomaly.kind == AnomalyKind::StaleRead;
     let is_old = is_stale || anomaly.kind == AnomalyKind::NonMonotonicRead;
     // An unclassified anomaly makes a poor headline.
@@ -110,7 +122,15 @@ fn significance(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> (b
         _ => 1,
     };
     let active = spans.iter().filter(|span| span.in_force(from_ns, anomaly.at_ns));
-    (is_worse, active.map(rank).max().unwrap_or(0), is_stale)
+    let cited = anomaly.operations.iter().filter_map(|&id| history.operation(id));
+    let first_ns = cited.map(|operation| operation.invoked_ns).min().unwrap_or(from_ns);
+    let suspects = spans.iter().filter(|span| span.in_force(first_ns, anomaly.at_ns)).count();
+    Significance {
+        is_worse,
+        fault_rank: active.map(rank).max().unwrap_or(0),
+        is_stale,
+        suspects: Reverse(suspects.max(1)),
+    }
 }
 
 fn culprit<'a>(anomaly: &Anomaly, history: &'a History) -> Option<&'a Operation> {

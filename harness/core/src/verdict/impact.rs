@@ -74,9 +74,9 @@ impl Impact {
         };
         let candidates = anomalies.iter().filter(|_| can_show_loss);
         let losses = candidates.filter_map(|record| Some((record, traced(record).filter(is_lost)?)));
-        let impact = if let Some((record, trace)) = losses.min_by_key(|(_, trace)| trace.first_miss.end_ns())
-        {
-            Impact::of_loss(trace, Some(record), spans)
+        let losses = losses.map(|(record, trace)| Impact::of_loss(trace, Some(record), spans));
+        let impact = if let Some(loss) = losses.min_by_key(Impact::vagueness) {
+            loss
         } else if let Some(violation) = find(LOST_WRITE) {
             match trace(&violation.operations, 1).filter(is_lost) {
                 Some(trace) => Impact::of_loss(trace, None, spans),
@@ -139,6 +139,11 @@ impl Impact {
     /// Returns whether it outlasted the faults.
     pub(super) fn is_lasting(&self) -> bool {
         matches!(self.effect, Some(Effect::Lost | Effect::Divergent))
+    }
+
+    /// Orders equally grave anomalies: the one with the fewest suspect faults points best at its cause, and then the earliest.
+    pub(super) fn vagueness(&self) -> (usize, u64) {
+        (self.fault_starts_ns.len().max(1), self.window_ns.1)
     }
 
     fn new(lead: AnomalyRecord, faults: FaultContext, window_ns: (u64, u64)) -> Impact {
@@ -421,6 +426,25 @@ mod tests {
             let impact = Impact::of(&anomalies, None, &history, &spans, final_from_ns).unwrap();
             let found = Vec::from_iter(impact.fault_starts_ns.iter().map(|ns| ns / 1_000_000));
             assert_eq!(found, blamed_ms, "{steps}: {}", impact.lead.sentence);
+        }
+    }
+
+    #[test]
+    fn of_equal_anomalies_the_one_with_the_fewest_suspects_leads() {
+        // The key `old` is last seen at 2 s and missed at 6 s, and `new` at 5 s and 7 s.
+        let steps =
+            "n1 write a; n1 write b; n1 read b; n1 write a; n1 write b; n1 read b; n1 read a; n1 read a";
+        for rest in ["| n1 read a; n1 read a", "n1 read b; n1 read b"] {
+            let (mut history, final_from_ns) = history(&format!("{steps}; {rest}"));
+            for operation in &mut history.operations {
+                operation.key = if [0, 1, 2, 6, 8].contains(&operation.id.0) { "old" } else { "new" }.into();
+            }
+            let spans = [2_500, 5_500].map(|ms| span(FaultKind::Kill, "kill n1", ms, ms + 100));
+            let report = ordeal_history::check(&history, &Budget::default(), &|_| {});
+            let anomalies = anomalies(&report, &history, &spans);
+            let impact = Impact::of(&anomalies, None, &history, &spans, final_from_ns).unwrap();
+            assert_eq!(impact.lead.key, "new", "{rest}");
+            assert_eq!(impact.fault_starts_ns, [5_500_000_000], "{rest}");
         }
     }
 
