@@ -106,6 +106,11 @@ impl Failing {
         lines
     }
 
+    /// Returns the same proof for another description of the same operations.
+    pub(super) fn reworded(self, record: &AnomalyRecord) -> Failing {
+        Failing { core: self.core, open: self.open, impasse: self.impasse, ..Failing::of(record) }
+    }
+
     fn of(record: &AnomalyRecord) -> Failing {
         Failing {
             kind: record.kind.clone(),

@@ -69,7 +69,15 @@ impl PartialCheck {
             let (ranked, impact) = ranked(&report, history, spans, self.final_from_ns);
             // The gravest one is rewritten only if it also leads the merged result, so both of its forms need a proof.
             let mut proven = failing(&anomalies(&report, history, spans), &report, history);
-            proven.extend(failing(&ranked[..ranked.len().min(1)], &report, history));
+            if let Some(lead) = ranked.first() {
+                // A proof takes a pass over the history, and depends only on the operations.
+                let is_same =
+                    |known: &&Failing| known.operations == lead.operations && !known.core.is_empty();
+                match proven.iter().find(is_same) {
+                    Some(known) => proven.push(known.clone().reworded(lead)),
+                    None => proven.extend(failing(&ranked[..1], &report, history)),
+                }
+            }
             (proven, impact)
         });
         self.impacts.extend(impact);
@@ -115,7 +123,7 @@ impl PartialCheck {
         let mut anomalies = anomalies(&report, &named, spans);
         let is_first = |it: &Impact| anomalies.first().is_some_and(|first| first.operations == it.origin);
         let leading = self.impacts.into_iter().filter(|impact| impact.is_lasting() || is_first(impact));
-        let impact = leading.min_by_key(|impact| (!impact.is_lasting(), impact.effect, impact.window_ns.1));
+        let impact = leading.min_by_key(|impact| (!impact.is_lasting(), impact.effect, impact.vagueness()));
         impact.iter().for_each(|impact| impact.promote(&mut anomalies));
         let failing = with_proofs(&anomalies, |record| {
             let mut failing = self.failing.iter();

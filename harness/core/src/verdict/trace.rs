@@ -3,11 +3,10 @@
 //! A read is counted as showing or missing the write only if its value proves that. So a write is followed only if
 //! its value is unique, and an appended element only if it ends with a separator.
 
-use std::collections::HashMap;
-
 use ordeal_history::display::{Excerpts, call_name, moment};
 use ordeal_history::models::{OpResult, TxnOp};
 use ordeal_history::{Answer, Call, History, Operation};
+use rustc_hash::FxHashMap;
 
 use super::interval::{Bracket, Interval, Look, Scope};
 use super::mentions::Subject;
@@ -111,7 +110,7 @@ impl<'a> Trace<'a> {
         // For each value that was read later, whether all its writers had ended before this write began.
         let later_reads =
             reads.iter().filter(|read| !write.is_append && read.operation.invoked_ns > known_ns);
-        let mut older: HashMap<_, Option<bool>> = later_reads.map(|read| (read.value, None)).collect();
+        let mut older: FxHashMap<_, Option<bool>> = later_reads.map(|read| (read.value, None)).collect();
         for update in updates {
             if let Some(is_older) = older.get_mut(&update.value) {
                 let has_ended =
