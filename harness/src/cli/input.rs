@@ -175,7 +175,8 @@ impl HistoryArgs {
         let recorded = run.clone().or_else(parent).filter(|dir| dir.events().exists());
         pipeline.final_from_ns = recorded.as_ref().map(histories::final_from_ns);
         (pipeline.budget, pipeline.negative_balances) = (budget, self.negative_balances);
-        Ok(Subject { own: stored.filter(|_| is_own), ..Subject::new(what, pipeline, run, watchdog) })
+        let own = if is_own { stored } else { None };
+        Ok(Subject { own, ..Subject::new(what, pipeline, run, watchdog) })
     }
 
     /// Opens a history for the user's own model or checker.

@@ -205,11 +205,10 @@ impl<'a> Printer<'a> {
         let mut out = BufWriter::new(io::stdout().lock());
         for line in lines.filter(|line| self.is_selected(line)) {
             if self.args.json {
-                let name = line
-                    .node
-                    .as_deref()
-                    .filter(|_| !self.names.is_empty())
-                    .map(|node| self.names.label_of(node));
+                let name = match line.node.as_deref() {
+                    Some(node) if !self.names.is_empty() => Some(self.names.label_of(node)),
+                    _ => None,
+                };
                 let json = serde_json::to_string(&JsonLine { version: 1, line: &line, name })?;
                 writeln!(out, "{}", printable(&json))?;
             } else {

@@ -58,15 +58,21 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
     }
     let store = &args.history.store.store;
     let test = super::crash_test::stored(store, &args.run);
-    if let Some(test) = test.as_ref().filter(|_| args.output.is_none()) {
+    if let Some(test) = &test
+        && args.output.is_none()
+    {
         return present(args, &test.report(args.again).map_err(input_error)?);
     }
     let night = night::find(&args.run, store);
-    if let Some(dir) = night.as_ref().filter(|_| args.output.is_none()) {
+    if let Some(dir) = &night
+        && args.output.is_none()
+    {
         return present(args, &night::page(dir, args.again)?);
     }
     let run = Store::at(store).find(&args.run).map_err(input_error);
-    if let Some(output) = args.output.as_ref().filter(|_| run.is_ok() || test.is_some() || night.is_some()) {
+    if let Some(output) = &args.output
+        && (run.is_ok() || test.is_some() || night.is_some())
+    {
         return Err(usage_error(anyhow::anyhow!(
             "-o {}: {} is not a history file, and the report of a run stays in its directory\nhint: leave -o out",
             output.display(),

@@ -273,7 +273,7 @@ impl Coverage {
             },
             describe(Some(self.operations_during_faults), "operation", " during faults"),
             describe(
-                self.deposed_leader_reads.filter(|_| self.failovers > 0),
+                if self.failovers > 0 { self.deposed_leader_reads } else { None },
                 "read",
                 " sent to a deposed leader",
             ),

@@ -109,7 +109,7 @@ fn convert(operation: UntypedOperation) -> Operation {
         op: Op::new(&operation.function, operation.argument).on(operation.key),
         completion,
         invoked_ns: operation.invoked_ns,
-        returned_ns: operation.returned_ns.filter(|_| operation.status != Status::Unknown),
+        returned_ns: if operation.status == Status::Unknown { None } else { operation.returned_ns },
         node: operation.node,
         is_final: operation.is_final,
         is_error_expected: false,

@@ -236,7 +236,10 @@ impl Hash for State<'_> {
 
 impl Program {
     fn step(&self, state: &Text, op: &Text, returned: Option<&Returned>) -> Transition {
-        let result = returned.filter(|_| self.sees_result).map(|it| Arc::clone(&it.text));
+        let result = match returned {
+            Some(returned) if self.sees_result => Some(Arc::clone(&returned.text)),
+            _ => None,
+        };
         let question = Question { state: Arc::clone(state), op: Arc::clone(op), result };
         if let Some(answer) = self.cache.locked().answers.get(&question) {
             return answer.clone();

@@ -68,11 +68,16 @@ impl JepsenTest {
             let offset_ns = origin_ns.map(|origin_ns| -origin_ns);
             logs.files.push(LogFile { node: RUNNER.into(), path: own.clone(), offset_ns, keeps_faults });
         }
-        for note in history.timeline.faults.iter().filter(|_| !keeps_faults) {
-            let value = if note.value == "nil" { "" } else { note.value.as_str() };
-            let text = format!("{} {} {value}", note.process.trim_start_matches(':'), note.what);
-            let line = LogLine::new(note.time_ns, text.trim_end().to_owned());
-            logs.faults.push(LogLine { at_ns: line.at_ns.filter(|_| history.has_times), ..line });
+        if !keeps_faults {
+            for note in &history.timeline.faults {
+                let value = if note.value == "nil" { "" } else { note.value.as_str() };
+                let text = format!("{} {} {value}", note.process.trim_start_matches(':'), note.what);
+                let mut line = LogLine::new(note.time_ns, text.trim_end().to_owned());
+                if !history.has_times {
+                    line.at_ns = None;
+                }
+                logs.faults.push(line);
+            }
         }
         logs.faults.sort_by_key(|line| line.at_ns);
 
@@ -176,12 +181,15 @@ fn origin_ns(log: &Path, history: &JepsenHistory) -> Option<i64> {
             return stamp_ns;
         }
         if is_operation(&line) && !is_fault(&line) {
-            let first = history.timeline.rows.first().filter(|_| history.has_times);
+            let first = if history.has_times { history.timeline.rows.first() } else { None };
             return stamp_ns?.checked_sub_unsigned(first.map_or(0, |row| row.invoked_ns));
         }
     }
     // A test that failed to start has no history, so its times count from its first line.
-    span_of(log).filter(|_| history.timeline.rows.is_empty()).map(|span| span.first_ns)
+    if history.timeline.rows.is_empty() {
+        return Some(span_of(log)?.first_ns);
+    }
+    None
 }
 
 fn span_of(log: &Path) -> Option<Span> {

@@ -121,7 +121,10 @@ fn settings(result: &RunResult) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
     let schedule = std::fs::read_to_string(result.dir.schedule()).unwrap_or_default();
     for (name, value) in schedule.lines().filter_map(|line| line.strip_prefix("set ")?.split_once(' ')) {
-        let (name, value) = value.split_once('=').filter(|_| name == "set").unwrap_or((name, value));
+        let (name, value) = match value.split_once('=') {
+            Some(parameter) if name == "set" => parameter,
+            _ => (name, value),
+        };
         let joined = settings.entry(name.to_owned());
         joined.and_modify(|all: &mut String| all.extend([" ", value])).or_insert_with(|| value.to_owned());
     }

@@ -43,8 +43,12 @@ impl<M: Model> Counterexample<M> {
             return Counterexample { positions: Vec::new(), last_state: None };
         };
         // A fast path of the model gives no order, and may blame an operation for later ones.
-        let order = Order::replay(initial, trace, &stuck.order, &trace[culprit]);
-        let Some(mut order) = order.filter(|_| !stuck.order.is_empty()) else {
+        let order = if stuck.order.is_empty() {
+            None
+        } else {
+            Order::replay(initial, trace, &stuck.order, &trace[culprit])
+        };
+        let Some(mut order) = order else {
             let positions = minimal(initial, trace, &Vec::from_iter(0..trace.len()), limits);
             let positions = positions.unwrap_or_else(|| vec![culprit]);
             let is_first = stuck.order.is_empty() && positions[0] == culprit;
@@ -60,7 +64,7 @@ impl<M: Model> Counterexample<M> {
         {
             positions = minimal;
         }
-        let last_state = order.states.pop().filter(|_| positions[0] == culprit);
+        let last_state = if positions[0] == culprit { order.states.pop() } else { None };
         Counterexample { positions, last_state }
     }
 }
