@@ -11,6 +11,9 @@ use crate::verdict::log_templates;
 
 /// The characters of a log line that are shown.
 const MESSAGE_CHARS: usize = 120;
+/// A longer word is probably a dump of an object. In a line that does not fit, it is cut to leave room for the message.
+const WORD_CHARS_MAX: usize = 60;
+const CUT_WORD_CHARS: usize = 10;
 /// The characters of a fault's name, a key or a value that are shown beside a log line.
 const NAME_CHARS: usize = 24;
 /// The log lines of the default summary.
@@ -184,7 +187,24 @@ fn shortened(line: &LogLine) -> String {
 
 fn message(line: &LogLine) -> String {
     let text = if line.node.is_some() { log_templates::message(&line.text) } else { &line.text };
-    head(&text.replace('\t', " "), MESSAGE_CHARS)
+    head(&cut_long_words(&text.replace('\t', " ")), MESSAGE_CHARS)
+}
+
+/// Shortens the words that would push the rest of a line out of view.
+fn cut_long_words(text: &str) -> String {
+    if text.chars().count() <= MESSAGE_CHARS {
+        return text.to_owned();
+    }
+    let mut words = Vec::new();
+    let mut remaining = text.split(' ').peekable();
+    while let Some(word) = remaining.next() {
+        if word.chars().count() > WORD_CHARS_MAX && remaining.peek().is_some() {
+            words.push(head(word, CUT_WORD_CHARS));
+        } else {
+            words.push(word.to_owned());
+        }
+    }
+    words.join(" ")
 }
 
 /// Says how often the kind of a log line occurs, and why it was chosen.
@@ -196,4 +216,20 @@ fn reasons(clue: &RareLine) -> String {
     reasons.extend(clue.mentions.as_ref().map(|term| format!("names {}", head(term, NAME_CHARS))));
     reasons.extend(clue.first_after.as_ref().map(|fault| format!("first after {}", head(fault, NAME_CHARS))));
     printable(&reasons.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dump_of_an_object_does_not_hide_the_message_after_it() {
+        let dump = format!("Cursor@2ca46720:{}", "size=81,".repeat(40));
+        let cut = cut_long_words(&format!("{dump} - got a duplicate"));
+        assert!(cut.starts_with("Cursor@") && cut.ends_with("… - got a duplicate"), "{cut}");
+        assert!(cut.chars().count() < 40, "{cut}");
+        for whole in [format!("got {dump}"), format!("{} is missing", "/data".repeat(15))] {
+            assert_eq!(cut_long_words(&whole), whole);
+        }
+    }
 }
