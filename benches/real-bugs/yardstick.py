@@ -79,20 +79,23 @@ def check_schedules(systems: list[System], args: argparse.Namespace) -> bool:
 
 
 def run_missing_nights(compared: list[Side], systems: list[System], args: argparse.Namespace) -> None:
-    missing = []
-    for system in systems:
-        for seed in args.seeds:
-            for side in compared:
+    batches = []
+    for seed in args.seeds:
+        for side in compared:
+            missing = []
+            for system in systems:
                 night = Night(side, system, args.minutes, seed)
                 if not night.record.is_file():
                     system.release.install(args.work)
                     missing.append(night)
+            for start in range(0, len(missing), args.parallel):
+                batches.append(missing[start : start + args.parallel])
     errors = []
     with ThreadPoolExecutor(args.parallel) as pool, sessions.supervised():
-        # In batches, so that both sides of a system meet the same load on the machine.
-        for start in range(0, len(missing), args.parallel):
+        # In batches, so that a night has the same neighbours on each side, including a side that runs later.
+        for batch in batches:
             futures = []
-            for night in missing[start : start + args.parallel]:
+            for night in batch:
                 print(f"running {night}", file=sys.stderr, flush=True)
                 futures.append(pool.submit(night.run, args.work))
             for future in futures:
@@ -102,7 +105,7 @@ def run_missing_nights(compared: list[Side], systems: list[System], args: argpar
                     print(f"error: {error}", file=sys.stderr, flush=True)
                     errors.append(error)
     if errors:
-        raise TrialError(f"{len(errors)} of {len(missing)} nights gave no result; the others are kept")
+        raise TrialError(f"{len(errors)} of {sum(map(len, batches))} nights gave no result; the others are kept")
 
 
 def scored_runs(side: Side, system: System, args: argparse.Namespace) -> list[Run]:
