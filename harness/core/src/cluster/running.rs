@@ -534,9 +534,9 @@ impl Cluster {
         super::proof::cpu_times(self.slots.values().flat_map(|slot| slot.process.pids()))
     }
 
-    /// Returns the times of [`Self::cpu_times`] for each node.
-    pub(crate) fn cpu_times_by_node(&self) -> Vec<BTreeMap<PathBuf, [Duration; 2]>> {
-        self.slots.values().map(|slot| super::proof::cpu_times(slot.process.pids())).collect()
+    /// Returns the times of [`Self::cpu_times`] for one node.
+    pub(crate) fn cpu_times_of(&self, node: NodeId) -> BTreeMap<PathBuf, [Duration; 2]> {
+        super::proof::cpu_times(self.slots[&node].process.pids())
     }
 
     /// Returns whether a running node accepts connections.

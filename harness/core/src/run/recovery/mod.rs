@@ -171,8 +171,7 @@ impl Check<'_> {
                 return !nodes.is_empty() || self.cluster.has_quorum();
             }
             let limit = self.limit(&nodes, &missing);
-            let stall = clock
-                .read(self.survey.progress, Instant::now(), || Usage::of(self.cluster.cpu_times_by_node()));
+            let stall = clock.read(self.survey.progress, Instant::now(), || self.usage(&missing));
             if stall >= limit {
                 let cores = std::thread::available_parallelism().map_or(1, usize::from);
                 return self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));
@@ -192,6 +191,20 @@ impl Check<'_> {
             self.pause();
         }
         false
+    }
+
+    /// Samples the use of the processors. While the cluster takes writes, only the nodes that are `missing` can be starved.
+    fn usage(&self, missing: &BTreeMap<NodeId, Ability>) -> Usage {
+        let mut awaited = Vec::new();
+        let mut working = Vec::new();
+        for node in self.cluster.all_nodes() {
+            if self.survey.takes_writes && !missing.contains_key(&node) {
+                working.push(self.cluster.cpu_times_of(node));
+            } else {
+                awaited.push(self.cluster.cpu_times_of(node));
+            }
+        }
+        Usage::of(awaited).with_working(working)
     }
 
     fn poll_until(

@@ -21,6 +21,8 @@ pub(in crate::run) type Times = BTreeMap<PathBuf, [Duration; 2]>;
 pub(in crate::run) struct Usage {
     /// The threads of the nodes, in groups that work side by side.
     groups: Vec<Times>,
+    /// Further groups, which are known to work. Their waits explain no stall.
+    working: Vec<Times>,
     /// The idle time, summed over the processors.
     idle: Duration,
 }
@@ -42,7 +44,11 @@ impl Usage {
     pub(in crate::run) fn of(groups: Vec<Times>) -> Usage {
         let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
         let usable = std::thread::available_parallelism().map_or(0, usize::from);
-        Usage { groups, idle: idle_time(&stat, usable).unwrap_or_default() }
+        Usage { groups, working: Vec::new(), idle: idle_time(&stat, usable).unwrap_or_default() }
+    }
+
+    pub(super) fn with_working(self, working: Vec<Times>) -> Usage {
+        Usage { working, ..self }
     }
 }
 
@@ -70,7 +76,7 @@ impl StallClock {
         }
         let interval = now - self.sample.as_ref().map_or(progress, |(at, _)| *at);
         if interval >= SAMPLE_INTERVAL {
-            let Usage { groups, idle } = usage();
+            let Usage { groups, working, idle } = usage();
             // Threads that wake together queue briefly on any machine. Nothing starves while a processor is idle.
             let saturated = interval.saturating_sub(idle.saturating_sub(self.idle));
             self.idle = idle;
@@ -78,13 +84,16 @@ impl StallClock {
             // sum over them, a larger cluster would look starved on a machine that has time to spare.
             let mut longest_wait = Duration::ZERO;
             for group in &groups {
-                let [ran, waited] = self.since_sample(group);
+                let [_, waited] = self.since_sample(group);
                 longest_wait = longest_wait.max(waited);
+            }
+            for group in groups.iter().chain(&working) {
+                let [ran, waited] = self.since_sample(group);
                 self.ran += ran;
                 self.waited += waited.mul_f64(saturated.div_duration_f64(interval));
             }
             self.starved += longest_wait.min(saturated).min(interval.mul_f64(STARVED_SHARE_MAX));
-            self.sample = Some((now, groups.into_iter().flatten().collect()));
+            self.sample = Some((now, groups.into_iter().chain(working).flatten().collect()));
         }
         (now - progress).saturating_sub(self.starved)
     }
@@ -164,6 +173,20 @@ mod tests {
     }
 
     #[test]
+    fn nodes_that_work_do_not_slow_the_clock_but_still_show_a_crowded_machine() {
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
+        let mut clock = StallClock::default();
+        let mut stall = Duration::ZERO;
+        for at in 1..=41 {
+            let working = vec![Times::from([("thread".into(), [Duration::ZERO, 2 * at * second])])];
+            stall = clock.read(start, start + at * second, || Usage::default().with_working(working));
+        }
+        assert_eq!(stall, 41 * second);
+        assert!(clock.was_crowded_out(2));
+    }
+
+    #[test]
     fn waits_do_not_count_while_a_processor_is_idle() {
         let start = Instant::now();
         let second = Duration::from_secs(1);
@@ -171,7 +194,11 @@ mod tests {
         let mut stall = Duration::ZERO;
         for at in 1..=41 {
             let groups = vec![Times::from([("thread".into(), [Duration::ZERO, 2 * at * second])])];
-            stall = clock.read(start, start + at * second, || Usage { groups, idle: at * second * 3 / 4 });
+            stall = clock.read(start, start + at * second, || Usage {
+                groups,
+                idle: at * second * 3 / 4,
+                ..Usage::default()
+            });
         }
         assert_eq!(stall, 31 * second);
         assert!(!clock.was_crowded_out(2));
