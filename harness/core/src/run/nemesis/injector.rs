@@ -33,6 +33,8 @@ pub(super) struct Injector<'a> {
     /// By fault number.
     active: BTreeMap<usize, ActiveFault>,
     impairments: Impairments,
+    /// The links that the last change of the partitions has cut and verified.
+    verified_cut: BTreeSet<Link>,
 }
 
 /// The result of an injection. Either is in the event log.
@@ -67,6 +69,7 @@ impl<'a> Injector<'a> {
             log,
             active: BTreeMap::new(),
             impairments: Impairments::new(),
+            verified_cut: BTreeSet::new(),
         }
     }
 
@@ -323,10 +326,7 @@ impl<'a> Injector<'a> {
     fn act(&mut self, action: &Action) -> Result<Evidence, ActionError> {
         let all: Vec<&Action> = self.active_steps().map(|step| &step.action).chain([action]).collect();
         match action {
-            Action::Cut { .. } | Action::Heal => {
-                let links = cut_links(&all);
-                self.target.perform(&if links.is_empty() { Action::Heal } else { Action::Cut { links } })
-            }
+            Action::Cut { .. } | Action::Heal => self.cut_exactly(cut_links(&all)),
             Action::Treat { .. } => {
                 let after = merged_impairments(&all);
                 let before = std::mem::replace(&mut self.impairments, after);
@@ -334,6 +334,19 @@ impl<'a> Injector<'a> {
             }
             _ => self.target.perform(action),
         }
+    }
+
+    /// Cuts these links and no others. One partition that replaces another overlaps it, so one of the two changes often
+    /// leaves the links as they are. That one need not wait for silent probes again.
+    fn cut_exactly(&mut self, links: BTreeSet<Link>) -> Result<Evidence, ActionError> {
+        if !links.is_empty() && links == self.verified_cut {
+            return Ok(self.log.evidence((self.log.now_ns)(), "the same links are already cut and verified"));
+        }
+        self.verified_cut.clear();
+        let action = if links.is_empty() { Action::Heal } else { Action::Cut { links: links.clone() } };
+        let evidence = self.target.perform(&action)?;
+        self.verified_cut = links;
+        Ok(evidence)
     }
 
     /// The time of a restart that has already cleared this action's effect. Only CPU throttling survives one.

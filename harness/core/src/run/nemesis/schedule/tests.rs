@@ -262,6 +262,14 @@ fn run_written(text: &str, target: &FakeTarget) -> (Vec<Event>, Vec<String>) {
 }
 
 #[test]
+fn the_same_links_are_cut_again_only_after_a_heal() {
+    let target = FakeTarget::new(5, None, None);
+    let (events, _) = run_written("1 cut n1 > n2 for 2\n2 cut n1 > n2 for 2\n5 cut n1 > n2 for 1\n", &target);
+    assert_eq!(spans(&events).len(), 3);
+    assert_eq!(*target.acted.lock().unwrap(), ["cut n1→n2", "heal", "cut n1→n2", "heal"]);
+}
+
+#[test]
 fn a_leading_spare_has_its_links_cut_and_impaired() {
     let target = FakeTarget::new(5, Some(6), None);
     let text = "1 packets from leader n1 delay=5ms for 1\n3 cut leader n1 > rest for 1\n";
