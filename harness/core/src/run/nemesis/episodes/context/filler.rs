@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use ordeal_history::{Call, Outcome};
 
+use super::conditions::whole;
 use super::{Context, Step};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
@@ -26,8 +27,9 @@ const LAG_MAX: u64 = 20_000;
 const LONG_FILL_TIME: Duration = Duration::from_secs(20);
 /// Longer fills get one part in this many of a run's time.
 const LONG_FILL_DIVISOR: u32 = 4;
-/// A writer may be a process, which takes a while to start.
-const WRITES_PER_WRITER: u64 = 20;
+/// A writer may be a process, which takes a while to start. So it gets this many writes, or as many as take this long.
+const WRITES_PER_WRITER: u32 = 20;
+const WRITER_TIME: Duration = Duration::from_millis(400);
 const WRITERS_MAX: u64 = 24;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -59,8 +61,13 @@ impl Context<'_> {
     pub(crate) fn can_outrun_log(&self) -> bool {
         // A trap would hold a call for all that time, and other fault kinds come first.
         let is_busy = self.trap.is_some() || self.allowance.waiting_kinds > 0;
+        // Earlier fills show that another takes less.
+        let mut expected = LONG_FILL_TIME / 2;
+        if !self.long_fill_time.is_zero() {
+            expected = expected.min(2 * self.long_fill_time);
+        }
         let has_time = self.long_fill_time * LONG_FILL_DIVISOR <= self.elapsed()
-            && self.real_time_left().is_none_or(|left| left >= LONG_FILL_TIME / 2);
+            && self.real_time_left().is_none_or(|left| left >= expected);
         let lag = self.capabilities.snapshot_lag;
         lag <= SHORT_LAG_MAX
             || (lag <= LAG_MAX && self.capabilities.takes_probe_writes && has_time && !is_busy)
@@ -100,7 +107,9 @@ impl Context<'_> {
             while !is_full() && self.now() < deadline && self.sleep(POLL_INTERVAL).is_ok() {}
             Ok(())
         };
-        let filled = alongside(0..needed.div_ceil(WRITES_PER_WRITER).min(WRITERS_MAX), write, wait);
+        let latency = self.baseline.unwrap_or_default().latency;
+        let writes_each = whole(WRITER_TIME.div_duration_f64(latency)).clamp(1, WRITES_PER_WRITER);
+        let filled = alongside(0..needed.div_ceil(writes_each.into()).min(WRITERS_MAX), write, wait);
         self.run.session.report_error(filled.map(drop));
         if is_long {
             self.long_fill_time += since.elapsed();
