@@ -164,6 +164,10 @@ impl Context<'_> {
             return Ok(());
         }
         if !self.leaders.has_probe {
+            // A primary that never changes need not be found again.
+            if !self.role().fails_over && self.leaders.is_certain && self.cluster.roles().len() == 1 {
+                return Ok(());
+            }
             return self.guess_leader();
         }
         if self.leaders.is_sharded {
