@@ -1,8 +1,10 @@
 //! Drawn conditions, walks, and the checks between faults.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
-use serde_json::json;
+use serde_json::{Value, json};
+use test_support::{Need, require};
 
 use super::example::{Example, timed_episodes};
 use super::{execute, json};
@@ -12,6 +14,29 @@ fn replicas() -> Option<Example> {
     example.write("system.toml", include_str!("../replicas/system.toml"));
     example.write("server.py", include_str!("../replicas/server.py"));
     Some(example)
+}
+
+/// Runs a walk on the built-in store, and returns the run's events.
+fn walk(example: &Example, net: &str, faults: &str, steps: &str) -> Vec<Value> {
+    example.write(
+        "schedule",
+        &format!("set faults {faults}\nset time 1s\n0 episode walk steps {steps} for 9\n"),
+    );
+    example.run(&format!("run --net {net} --schedule schedule")).exits(0);
+    assert!(example.read("ordeal-runs/latest/schedule").contains(steps));
+    example.read("ordeal-runs/latest/events.jsonl").lines().map(json).collect()
+}
+
+/// Returns the positions of the first and the last event of each fault whose name has this text.
+fn spans(events: &[Value], text: &str) -> Vec<Range<usize>> {
+    let mut spans = Vec::new();
+    for (start, event) in events.iter().enumerate() {
+        if event["name"].as_str().is_some_and(|name| name.contains(text)) {
+            spans.push(start..events.iter().rposition(|other| other["fault"] == event["fault"]).unwrap());
+        }
+    }
+    assert!(!spans.is_empty(), "no {text} in {events:?}");
+    spans
 }
 
 /// Returns the different values of a setting in these schedules.
@@ -70,6 +95,8 @@ fn a_step_or_an_action_that_cannot_work_is_refused() {
         ("episode walk steps kill n9", "cannot target n9"),
         ("episode walk steps action \"tidy\" n1", "no action \"tidy\""),
         ("set faults kill,resources\nepisode walk steps degrade n1 disk it full", "cannot inject `disk`"),
+        ("set faults partition\nepisode walk steps disconnect n1", "no fault for the step"),
+        ("set faults pause\nepisode walk steps stop n1", "no fault for the step"),
         ("set action tidy=1s", "no action \"tidy\""),
     ] {
         example.write("schedule", line);
@@ -127,23 +154,38 @@ fn a_run_of_a_night_does_not_wait_in_full_after_its_own_crash() {
 #[test]
 #[ignore = "long"]
 fn a_degradation_lasts_until_the_end_of_the_next_step() {
-    let example = Example::new();
     let steps = "degrade n1 limit it cpu=70% then kill n2 then pause n3";
-    example.write(
-        "schedule",
-        &format!("set faults resources,kill,pause\nset time 1s\n0 episode walk steps {steps} for 9\n"),
-    );
-    example.run("run --net proxy --schedule schedule").exits(0);
+    let events = walk(&Example::new(), "proxy", "resources,kill,pause", steps);
+    let [limit, kill, pause] = ["limit n1", "kill n2", "pause n3"].map(|name| spans(&events, name).remove(0));
+    assert!([limit.start, kill.start, limit.end, pause.start].is_sorted(), "{events:?}");
+}
 
-    let events = Vec::from_iter(example.read("ordeal-runs/latest/events.jsonl").lines().map(json));
-    let start_of = |name: &str| {
-        events
-            .iter()
-            .position(|event| event["name"].as_str().is_some_and(|text| text.contains(name)))
-            .unwrap()
-    };
-    let start = start_of("limit n1");
-    let end = events.iter().rposition(|event| event["fault"] == events[start]["fault"]).unwrap();
-    assert!([start, start_of("kill n2"), end, start_of("pause n3")].is_sorted(), "{events:?}");
-    assert!(example.read("ordeal-runs/latest/schedule").contains(steps));
+#[test]
+#[ignore = "long"]
+fn a_disconnected_node_loses_its_connections_while_its_links_are_blocked() {
+    if !require(&[
+        Need::PacketFaults,
+        Need::Command("! zgrep -q 'INET_DIAG_DESTROY is not set' /proc/config.gz"),
+    ]) {
+        return;
+    }
+    let steps = "disconnect n1 writes 1 then return n1 writes 1 then stop n2";
+    let events = walk(&Example::new(), "kernel", "partition,packets,kill", steps);
+    let [cut, reset, stop] =
+        ["n1 | n2 n3", "n1: reset", "stop n2"].map(|name| spans(&events, name).remove(0));
+    assert!([cut.start, reset.start, cut.end, stop.start].is_sorted(), "{events:?}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_replaced_leader_returns_with_or_without_a_step_for_that() {
+    // At least one of the two does not lead yet. The `return` names a node that is not away, as it may in a replay.
+    for steps in [
+        "lead n2 writes 1 then lead n3 writes 1 then kill n1",
+        "lead n2 writes 1 then return n2 then lead n3 writes 1 then return n3 then kill n1",
+    ] {
+        let events = walk(&Example::new(), "proxy", "partition,kill", steps);
+        let kill = spans(&events, "kill n1").remove(0);
+        assert!(spans(&events, "cut ").iter().all(|cut| cut.end < kill.start), "{events:?}");
+    }
 }

@@ -46,7 +46,7 @@ pub(crate) enum Verb {
     Return,
     /// Crashes the node, and starts it again at once.
     Restart,
-    /// Tries to make the node the leader.
+    /// Tries to make the node the leader. The old one may be away until the next step.
     Lead,
     /// Runs one of the system's actions on the node.
     Action(String),
@@ -60,9 +60,13 @@ pub(crate) enum Verb {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Absence {
     Kill,
+    /// A graceful shutdown.
+    Stop,
     Power,
     Pause,
     Cut,
+    /// Like `Cut`, and its connections are reset. Its peers notice at once, and TCP delivers nothing late.
+    Disconnect,
     /// It cannot send.
     Mute,
     /// It cannot receive.
@@ -70,11 +74,13 @@ pub(crate) enum Absence {
 }
 
 impl Verb {
-    const NAMED: [(&str, Verb); 11] = [
+    const NAMED: [(&str, Verb); 13] = [
         ("kill", Verb::Leave(Absence::Kill)),
+        ("stop", Verb::Leave(Absence::Stop)),
         ("power", Verb::Leave(Absence::Power)),
         ("pause", Verb::Leave(Absence::Pause)),
         ("cut", Verb::Leave(Absence::Cut)),
+        ("disconnect", Verb::Leave(Absence::Disconnect)),
         ("mute", Verb::Leave(Absence::Mute)),
         ("deaf", Verb::Leave(Absence::Deaf)),
         ("return", Verb::Return),
@@ -87,12 +93,13 @@ impl Verb {
     /// Returns whether a run with these kinds of faults can take such a step.
     pub(crate) fn is_allowed(&self, faults: &[FaultKind]) -> bool {
         let alternatives: &[FaultKind] = match self {
-            Verb::Leave(Absence::Kill) => &[FaultKind::Kill],
+            Verb::Leave(Absence::Kill | Absence::Stop) => &[FaultKind::Kill],
             Verb::Leave(Absence::Power) => &[FaultKind::Power],
             Verb::Leave(Absence::Pause) => &[FaultKind::Pause],
             Verb::Leave(Absence::Cut | Absence::Mute | Absence::Deaf) => {
                 &[FaultKind::Partition, FaultKind::Packets]
             }
+            Verb::Leave(Absence::Disconnect) => &[FaultKind::Packets],
             Verb::Restart => &[FaultKind::Kill, FaultKind::Power],
             Verb::Degrade => &DEGRADING_KINDS,
             Verb::Return | Verb::Lead | Verb::Action(_) | Verb::Watch => return true,
@@ -232,7 +239,7 @@ mod tests {
         let text = "episode walk with load=reads steps pause leader n3 wait 150% writes 20 fill \
                     then action \"a: b\" n1 after rename \"db\" on ready: power it held 30ms writes 1 \
                     then degrade leader n2 disk it full writes 3 then degrade n1 packets to it delay=5ms seed 3 \
-                    then return n3 on log \"x\": kill it then lead n2 seed 7\n";
+                    then return n3 on log \"x\": kill it then stop n3 then disconnect n1 then lead n2 seed 7\n";
         for text in [text, "episode walk steps degrade n1 limit it cpu=20% seed 7\n"] {
             assert_eq!(text.parse::<Script>().unwrap().to_string(), text);
         }

@@ -13,6 +13,7 @@ pub(super) struct Level {
 /// The clients that write despite a reduced load, while an episode waits for writes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Demand {
+    All,
     /// All but those that are pinned to this node.
     Except(NodeId),
     /// Only those that are pinned to this node. A roaming client would also try the leader that it has replaced.
@@ -24,6 +25,7 @@ impl Level {
     pub(super) fn of(self, role: Role) -> LoadLevel {
         let writes = match (self.demand, role) {
             (None, _) | (_, Role::Reader(_)) => false,
+            (Some(Demand::All), _) => true,
             (Some(Demand::Except(node)), _) => role.node() != Some(node),
             (Some(Demand::At(node)), _) => role == Role::Pinned(node),
         };
@@ -46,6 +48,7 @@ mod tests {
         let writers =
             |demand| roles.map(|role| Level { load: LoadLevel::Silence, demand }.of(role) == LoadLevel::Full);
         assert_eq!(writers(None), [false; 5]);
+        assert_eq!(writers(Some(Demand::All)), [true, true, true, true, false]);
         assert_eq!(writers(Some(Demand::Except(old))), [true, true, false, true, false]);
         assert_eq!(writers(Some(Demand::At(new))), [false, false, false, true, false]);
     }

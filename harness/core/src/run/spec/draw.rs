@@ -43,6 +43,7 @@ const ALL_KINDS_SHARE: f64 = 0.2;
 const DISK_SHARE: f64 = 0.3;
 const NO_CRASHES_SHARE: f64 = 0.25;
 const SURVIVABLE_PROBABILITY: f64 = 0.7;
+const PACKETS_PROBABILITY: f64 = 0.75;
 /// The most kinds that a run draws, unless it gets all.
 const KINDS_MAX: usize = 4;
 /// The kinds that take a node away. Every run has one of them.
@@ -199,7 +200,12 @@ pub(super) fn fault_kinds(
         chosen.push(family);
     }
 
-    // 5. Add a few others, and the kinds that a migration needs.
+    // 5. Mostly add packet faults too. With their resets, a walk takes nodes away without waiting for a timeout.
+    if families.contains(&Partition) && families.contains(&Packets) && rng.random_bool(PACKETS_PROBABILITY) {
+        chosen.push(Packets);
+    }
+
+    // 6. Add a few others, and the kinds that a migration needs.
     let others_min = if has_disk_faults { 0 } else { 1 };
     let others_max = KINDS_MAX - (chosen.len() - required.len());
     for _ in 0..rng.random_range(others_min..=others_max) {

@@ -164,6 +164,11 @@ impl Context<'_> {
         self.with_demand(Demand::Except(self.leader), wait)
     }
 
+    /// Like [`Context::with_writes`], but the leader's clients write too.
+    pub(crate) fn with_all_writers<T>(&self, wait: impl FnOnce() -> T) -> T {
+        self.with_demand(Demand::All, wait)
+    }
+
     /// Like [`Context::with_writes`], but sends no write to any other node, if that is possible.
     pub(crate) fn with_writes_at<T>(&self, node: NodeId, wait: impl FnOnce() -> T) -> T {
         match self.leaders.is_single() && self.clients.has_pinned_writers(node) {

@@ -13,7 +13,7 @@ use crate::cluster::{Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Impairment, LabKind, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::faults::{packets, partition, sync_stall};
+use crate::plan::faults::{packets, partition, stop, sync_stall};
 use crate::plan::{
     self, Cut, Fault, FaultKind, ImpairedLinks, Kind, Reach, Role, Settings, TypedFault, Victims,
 };
@@ -249,6 +249,11 @@ impl Context<'_> {
         let impairment = Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() };
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
         self.inject(&Fault::packets(Reach::Around, victims, impairment, 0)).map(drop)
+    }
+
+    /// Returns whether the role under attack takes graceful stops, and has not ignored one.
+    pub(crate) fn can_stop(&self) -> bool {
+        self.kinds().contains(&stop::KIND) && !self.has_outlasted_grace(self.role())
     }
 
     pub(crate) fn can_reset(&self) -> bool {

@@ -10,7 +10,8 @@ use super::Context;
 use crate::node_id::NodeId;
 use crate::threads::Lock;
 
-/// One round of reads may take the failover time, or this long if that is more.
+/// One round of reads may take this share of the failover time, or the time below if that is longer.
+const ROUND_FAILOVERS: f64 = 0.3;
 const ROUND_TIME_MIN: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 /// The pause between rounds is a quarter of the wait so far, and at least this long.
@@ -22,10 +23,8 @@ const CONVERGENCE_TIME: Duration = Duration::from_secs(10);
 
 impl Context<'_> {
     /// Waits for nodes to catch up, and returns whether one of them still gives wrong answers that others do not.
-    pub(crate) fn has_wrong_markers(&self, returned: &[NodeId]) -> bool {
-        let mut recovered = returned.to_vec();
-        recovered.retain(|&node| self.has_recovered(node));
-        !self.divergent_nodes(&recovered, CATCH_UP_FAILOVERS * self.failover()).is_empty()
+    pub(crate) fn has_wrong_markers(&self, recovered: &[NodeId]) -> bool {
+        !self.divergent_nodes(recovered, CATCH_UP_FAILOVERS * self.failover()).is_empty()
     }
 
     /// Ends the faults if the replicas of the healed cluster do not converge.
@@ -68,7 +67,7 @@ impl Context<'_> {
         for node in readable {
             self.clients.burst(node);
         }
-        let deadline = Instant::now() + self.failover().max(ROUND_TIME_MIN);
+        let deadline = Instant::now() + self.failover().mul_f64(ROUND_FAILOVERS).max(ROUND_TIME_MIN);
         while markers.locked().is_reading() && Instant::now() < deadline {
             if self.run.session.stop.wait(POLL_INTERVAL) {
                 return;

@@ -129,7 +129,7 @@ fn rolling_restart(cx: &mut Context<'_>) -> Step {
 /// Returns the ways in which the role may be taken away, the likelier ones twice. A restart cures a client that an earlier outage has left
 /// stuck, and its length changes nothing for the client, so only a server is killed or stopped for long.
 fn outage_kinds(cx: &Context<'_>) -> Vec<OutageKind> {
-    let can_stop = cx.kinds().contains(&stop::KIND) && !cx.has_outlasted_grace(cx.role());
+    let can_stop = cx.can_stop();
     let all = [
         (OutageKind::Kill, cx.allows(FaultKind::Kill)),
         (OutageKind::Stop, can_stop),

@@ -8,4 +8,5 @@ mod strikes;
 mod targets;
 pub(super) mod walk;
 mod walk_choice;
+mod walk_load;
 mod walker;

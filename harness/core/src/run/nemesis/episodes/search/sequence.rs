@@ -7,7 +7,8 @@ use super::super::context::names::{
     STEADY, TAKEOVER, WALK, strikes_calls,
 };
 use super::super::scripts::{SCRIPTS, situation};
-use crate::plan::{FaultKind, KILL_POINT, KindSet, Sequence, Settings};
+use crate::plan::faults::stop;
+use crate::plan::{Absence, FaultKind, KILL_POINT, KindSet, Sequence, Settings, Verb};
 
 /// The families that a step can inject. The others need a healthy cluster, and come from the episode that a sequence
 /// runs `during`.
@@ -60,8 +61,9 @@ pub(crate) fn check_sequence(
             name == WALK || name == COMPOSE,
             "episode {name} cannot be followed by `steps`\nhint: only {WALK} takes them"
         );
+        let lacks_stop = step.verb == Verb::Leave(Absence::Stop) && !kinds.can_inject(&stop::KIND);
         ensure!(
-            step.verb.is_allowed(&settings.faults),
+            step.verb.is_allowed(&settings.faults) && !lacks_stop,
             "the run has no fault for the step `{step}`\nhint: check `set faults`"
         );
     }

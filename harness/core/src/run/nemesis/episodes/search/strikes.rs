@@ -182,6 +182,11 @@ pub(crate) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg
 /// Returns a number in `0.0..1.0` that depends only on its arguments, so that a filter treats a class the same way
 /// each time, and frequent classes get no more chances than rare ones.
 pub(crate) fn class_fraction(salt: u64, seen: &Seen<'_>) -> f64 {
-    let hash = crc32fast::hash(format!("{} {}", seen.kind.preposition(), seen.class).as_bytes());
+    fraction(salt, &format!("{} {}", seen.kind.preposition(), seen.class))
+}
+
+/// Like [`class_fraction`], for any text.
+pub(crate) fn fraction(salt: u64, text: &str) -> f64 {
+    let hash = crc32fast::hash(text.as_bytes());
     Pcg64Mcg::seed_from_u64(salt ^ u64::from(hash)).random()
 }

@@ -10,7 +10,7 @@ use rand_pcg::Pcg64Mcg;
 use super::super::context::Context;
 use super::super::context::faults::draw_loss;
 use super::super::context::names::STEADY;
-use super::strikes::{Filter, class_fraction};
+use super::strikes::{Filter, class_fraction, fraction};
 use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::observe::memory::{Class, Memory};
@@ -23,6 +23,8 @@ const RARE_SHARE: f64 = 0.1;
 const RENAME_SHARE: f64 = 0.5;
 /// The same before each other call of an action or of the installation of a snapshot.
 const BEFORE_RARE_WORK_SHARE: f64 = 0.2;
+/// The share of the files at which a walk aims while a node catches up.
+const FILE_SHARE: f64 = 0.5;
 /// A class is common if it has at least one in this many of the events of the most frequent one.
 const COMMON_DIVISOR: u64 = 8;
 /// The share of all calls at which a step aims once it has waited for an uncommon one in vain.
@@ -194,6 +196,17 @@ pub(crate) fn uncommon_calls(
     })
 }
 
+/// Narrows a filter to the calls on some of the files. A node that catches up writes several files in a fixed order, and
+/// the calls on the first would otherwise take nearly all strikes.
+pub(crate) fn on_some_files(mut filter: Filter, rng: &mut Pcg64Mcg) -> Filter {
+    let salt = rng.random();
+    Box::new(move |seen| {
+        // The last text is the masked path, and for a rename the old one.
+        let is_chosen = |path: &&str| fraction(salt, path) < FILE_SHARE;
+        filter(seen) && seen.texts.last().is_some_and(is_chosen)
+    })
+}
+
 /// Returns a filter for some of the log lines and other events that a cluster without faults does not have.
 pub(crate) fn unusual_events(memory: Memory, rng: &mut Pcg64Mcg) -> Filter {
     let salt = rng.random();
@@ -258,6 +271,25 @@ mod tests {
     use rand::SeedableRng;
 
     use super::*;
+    use crate::node_id::NodeId;
+    use crate::observe::Seen;
+
+    #[test]
+    fn the_last_of_several_files_gets_strikes_too() {
+        let mut strikes = [0; 3];
+        for seed in 0..200 {
+            let mut filter = on_some_files(Box::new(|_| true), &mut Pcg64Mcg::seed_from_u64(seed));
+            let first = ["vote", "snapshot", "epoch"].iter().position(|path| {
+                let kind = Kind::Call(Side::Before, CallKind::Sync);
+                let texts = &[*path, *path];
+                filter(&Seen { node: NodeId(1), kind, class: "", texts, is_starting: false, leads: None })
+            });
+            if let Some(position) = first {
+                strikes[position] += 1;
+            }
+        }
+        assert!(strikes.iter().all(|count| *count > 10), "{strikes:?}");
+    }
 
     #[test]
     fn rare_and_untried_points_come_first_and_those_of_the_boot_never() {

@@ -2,8 +2,8 @@
 //!
 //! Other episodes begin with a healthy cluster, so their faults never build on each other. A walk takes nodes away and
 //! brings them back in overlapping order, moves the leader, runs actions and strikes at crash points. It knows nothing
-//! about the protocol. `walk_choice` draws each step from the state of the cluster, and `walker` performs it. The stored
-//! schedule has the steps, so a replay repeats them and `shrink` can drop some.
+//! about the protocol. `walk_choice` draws each step from the state of the cluster, `walker` performs it, and
+//! `walk_load` drives the clients. The stored schedule has the steps, so a replay repeats them and `shrink` can drop some.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use super::super::context::{Context, Halt, Step};
 use super::walk_choice::Chooser;
 use super::walker::Walker;
 use crate::node_id::NodeId;
-use crate::plan::{Entry, LoadLevel, WalkStep};
+use crate::plan::{Entry, LoadLevel, Verb, WalkStep};
 
 /// The failover times that a step may need.
 const STEP_FAILOVERS: f64 = 2.0;
@@ -75,6 +75,18 @@ fn replay(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
     let follows_leader = cx.given.walk.iter().any(|step| step.is_leader);
     for mut step in cx.given.walk.clone() {
         cx.renew();
+        // The leader that a `lead` has replaced returns first. A stored walk has a step for that, under the name it had then.
+        if let Some(old) = walker.replaced {
+            let node = mapping.node_of(step.node);
+            if step.verb == Verb::Return && (node == old || !walker.away().contains(&node)) {
+                if follows_leader {
+                    mapping.assign(step.node, old);
+                }
+                walker.perform(cx, &WalkStep { node: old, ..step }, false)?;
+                continue;
+            }
+            walker.perform(cx, &WalkStep::new(Verb::Return, old), false)?;
+        }
         walker.find_leader(cx);
         if follows_leader {
             step.node = mapping.resolve(&step, cx.leader, &walker.present(cx));
@@ -94,7 +106,7 @@ fn is_main_episode(cx: &Context<'_>) -> bool {
 impl NodeMapping {
     /// Returns the node that takes a step. Nodes that are away keep their parts.
     fn resolve(&mut self, step: &WalkStep, leader: NodeId, present: &[NodeId]) -> NodeId {
-        let node = *self.actual.entry(step.node).or_insert(step.node);
+        let node = self.node_of(step.node);
         let mut chosen = node;
         if present.contains(&node) && present.contains(&leader) {
             if step.is_leader {
@@ -105,20 +117,27 @@ impl NodeMapping {
                 chosen = present.iter().copied().find(is_unused_follower).unwrap_or(node);
             }
         }
-        // The two nodes exchange their parts.
-        let other_part =
-            self.actual.iter().find(|(_, actual)| **actual == chosen).map_or(chosen, |(part, _)| *part);
-        self.actual.insert(other_part, node);
-        self.actual.insert(step.node, chosen);
-        self.used.insert(chosen);
+        self.assign(step.node, chosen);
         chosen
+    }
+
+    fn node_of(&self, part: NodeId) -> NodeId {
+        self.actual.get(&part).copied().unwrap_or(part)
+    }
+
+    /// Gives a part to a node. The node that had it takes the other's part.
+    fn assign(&mut self, part: NodeId, node: NodeId) {
+        let other_part =
+            self.actual.iter().find(|(_, actual)| **actual == node).map_or(node, |(part, _)| *part);
+        self.actual.insert(other_part, self.node_of(part));
+        self.actual.insert(part, node);
+        self.used.insert(node);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::Verb;
 
     #[test]
     fn a_replay_follows_the_leader_and_keeps_each_node_in_its_part() {

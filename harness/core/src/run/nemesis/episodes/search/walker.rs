@@ -13,30 +13,28 @@ use super::super::context::{Context, FaultId, HOP, Halt, Step};
 use super::super::scripts::admin;
 use super::strikes::{Filter, FiredTrap, Strikes};
 use super::targets::{self, Purpose};
+use super::walk_load::WalkLoad;
 use crate::node_id::NodeId;
 use crate::observe::Hit;
+use crate::plan::faults::stop;
 use crate::plan::{Absence, Fault, FaultKind, TypedFault, Verb, Victims, WalkStep};
-use crate::run::monitor::snapshots_installed;
 use crate::threads::Lock;
 
 /// The probability that cut links drop packets. Otherwise they deliver them late.
 const DROPS: f64 = 0.75;
 /// The probability that all links are slow throughout a walk.
 const SLOW_LINKS: f64 = 0.2;
-/// Once writes succeed, a step waits for more of them for this many failover times, or for the time below if that is longer.
-const WRITES_FAILOVERS: f64 = 0.5;
-const WRITES_TIME: Duration = Duration::from_millis(500);
-/// Up to this many of those writes are sent ahead of the run's rate, in bursts at this interval.
-const EARLY_WRITES_MAX: u64 = 30;
-const BURST_INTERVAL: Duration = Duration::from_millis(10);
-/// The number of such bursts during a `watch`.
-const WATCH_BURSTS: u32 = 20;
+/// The probability that a `lead` step disconnects the old leader, which saves the wait for a timeout.
+const DISCONNECTS_LEADER: f64 = 0.75;
+/// The failover times for which a step waits for a write while a node is degraded. That node may well hold up all others.
+const DEGRADED_FAILOVERS: f64 = 1.0;
 /// The failover times for which a step waits for its event, and for which only the intended leader gets new writes.
 const WATCH_FAILOVERS: f64 = 1.5;
 const HEAD_START_FAILOVERS: f64 = 0.2;
-/// A step that waits for its event first waits this long for a snapshot that is due, and reads the log at this interval.
+/// A step waits this much longer for its event if a snapshot is due. A transfer has nothing to do with elections.
 const TRANSFER_TIME: Duration = Duration::from_secs(2);
-const LOG_INTERVAL: Duration = Duration::from_millis(50);
+/// The steps that a node gets to recover after its return.
+const FAILED_CHECKS_MAX: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct Walker {
@@ -45,13 +43,38 @@ pub(super) struct Walker {
     cuts: BTreeMap<NodeId, Absence>,
     /// The node that the last step has degraded, and its fault.
     degraded: Option<(NodeId, FaultId)>,
-    /// The nodes that have returned, and whose data has not been checked since.
-    unchecked: BTreeSet<NodeId>,
-    /// The writes that each node has missed since it left.
+    /// The leader that the last step has taken away in favour of another node. The next step brings it back.
+    pub(super) replaced: Option<NodeId>,
+    /// The nodes that have returned and have not been checked since.
+    unchecked: BTreeMap<NodeId, Unchecked>,
+    /// The writes that each node has missed, until it has had a step in which to catch up.
     missed: BTreeMap<NodeId, u64>,
+    /// Those of the nodes that left as the leader.
+    deposed: BTreeSet<NodeId>,
+    /// Whether a reset has had no effect, because the kernel has none or the nodes do not use TCP.
+    has_failed_reset: bool,
     /// The steps in a row in which a majority took no write.
     pub(super) stalled_steps: u32,
     pub(super) has_injected: bool,
+}
+
+/// The work that a node must do to catch up, from the most ordinary to the rarest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lag {
+    None,
+    Entries,
+    /// It left as the leader, so it must also discard entries of its own.
+    Conflict,
+    /// It has missed more than the others keep in their logs.
+    Snapshot,
+}
+
+/// A node that has returned.
+struct Unchecked {
+    /// The writes that it had acknowledged by then.
+    acknowledged: u64,
+    /// The steps after which it had still not recovered.
+    failed_checks: u32,
 }
 
 impl Walker {
@@ -81,6 +104,10 @@ impl Walker {
         [Absence::Cut, Absence::Pause, Absence::Kill].into_iter().find(is_allowed).unwrap_or(Absence::Power)
     }
 
+    pub(super) fn can_disconnect(&self, cx: &Context<'_>) -> bool {
+        cx.can_reset() && !self.has_failed_reset
+    }
+
     pub(super) fn away(&self) -> Vec<NodeId> {
         self.faults.keys().chain(self.cuts.keys()).copied().collect()
     }
@@ -92,10 +119,14 @@ impl Walker {
         nodes
     }
 
-    /// Returns whether a node that is away has missed more than the others keep in their logs.
-    pub(super) fn needs_snapshot(&self, cx: &Context<'_>, node: NodeId) -> bool {
-        let lag = cx.capabilities.snapshot_lag;
-        lag > 0 && self.missed.get(&node).is_some_and(|missed| *missed >= lag)
+    pub(super) fn lag(&self, cx: &Context<'_>, node: NodeId) -> Lag {
+        let snapshot_lag = cx.capabilities.snapshot_lag;
+        match self.missed.get(&node) {
+            None | Some(0) => Lag::None,
+            Some(&missed) if snapshot_lag > 0 && missed >= snapshot_lag => Lag::Snapshot,
+            Some(_) if self.deposed.contains(&node) => Lag::Conflict,
+            Some(_) => Lag::Entries,
+        }
     }
 
     fn count_missed(&mut self, writes: u64) {
@@ -107,7 +138,13 @@ impl Walker {
 
     /// Updates the episode's leader, if a node that is present claims to be one.
     pub(super) fn find_leader(&self, cx: &mut Context<'_>) {
-        let claims = cx.claims(&self.present(cx));
+        // A node that has just returned may not answer yet, so it is asked only if it could have been elected.
+        let (returned, others): (Vec<NodeId>, Vec<NodeId>) =
+            self.present(cx).into_iter().partition(|node| self.unchecked.contains_key(node));
+        let mut claims = cx.claims(&others);
+        if claims.is_empty() && self.has_majority(cx) {
+            claims = cx.claims(&returned);
+        }
         if let Some((node, _)) = claims.into_iter().max_by_key(|&(node, term)| (term, node == cx.leader)) {
             cx.leader = node;
         }
@@ -117,6 +154,7 @@ impl Walker {
     pub(super) fn perform(&mut self, cx: &mut Context<'_>, step: &WalkStep, is_armed: bool) -> Step {
         cx.wait(0.0)?;
         cx.done.walk.push(step.clone());
+        self.replaced = None;
         // Two degradations never overlap, since undoing one could undo the other.
         if step.verb == Verb::Degrade {
             self.end_degradation(cx)?;
@@ -132,19 +170,21 @@ impl Walker {
             return Ok(());
         }
         self.end_degradation(cx)?;
-        if has_written { self.check_returned(cx) } else { Ok(()) }
+        if has_written {
+            self.check_returned(cx)?;
+        }
+        let away = self.away();
+        self.missed.retain(|node, _| away.contains(node));
+        self.deposed.retain(|node| away.contains(node));
+        Ok(())
     }
 
     fn change_and_strike(&mut self, cx: &mut Context<'_>, step: &WalkStep, is_armed: bool) -> Step {
         let node = step.node;
         let mut strikes = Strikes::single(cx, step.strike.clone(), is_armed);
         let has_trap = !strikes.is_done();
-        let needs_snapshot = self.needs_snapshot(cx, node);
-        let cluster = cx.cluster;
-        let installed = || snapshots_installed(cluster, &[node]);
-        let installed_before = if needs_snapshot && has_trap { installed() } else { None };
         let filter: Filter = if is_armed {
-            choose_events(cx, &step.verb, needs_snapshot, &mut strikes.rng)
+            choose_events(cx, &step.verb, self.lag(cx, node), &mut strikes.rng)
         } else {
             Box::new(|_| false)
         };
@@ -169,29 +209,36 @@ impl Walker {
                     Verb::Degrade => self.degrade(cx, step)?,
                     Verb::Watch => {}
                 }
-                if !has_trap {
-                    return Ok(());
-                }
-                // A transfer takes a time that has nothing to do with elections.
-                if installed_before.is_some() && self.has_majority(cx) {
-                    let limit = TRANSFER_TIME.div_duration_f64(cx.failover());
-                    cx.wait_at_most(limit, || {
-                        installed() > installed_before || cx.sleep(LOG_INTERVAL).is_err()
-                    })?;
-                }
-                // A new leader has already done most of what is rare.
-                let time = if step.verb == Verb::Lead { HEAD_START_FAILOVERS } else { WATCH_FAILOVERS };
-                if step.verb == Verb::Watch {
-                    // At a low rate, the node would have little to do.
-                    return self.write_for(cx, time);
-                }
-                cx.with_writes(|| cx.linger(time))
+                if has_trap { self.await_event(cx, step) } else { Ok(()) }
             };
             match strikes.during(cx, &[node], |_| filter, change)? {
                 Some(fired) => self.strike(cx, &mut strikes, fired, step),
                 None => Ok(()),
             }
         })
+    }
+
+    /// Gives a step's event time to happen. The trap ends the wait.
+    fn await_event(&self, cx: &Context<'_>, step: &WalkStep) -> Step {
+        let load = WalkLoad::new(cx, self.present(cx));
+        match step.verb {
+            // A new leader has already done most of what is rare.
+            Verb::Lead => load.write_for(HEAD_START_FAILOVERS),
+            Verb::Return | Verb::Restart if self.has_majority(cx) => {
+                let mut limit = WATCH_FAILOVERS;
+                if self.lag(cx, step.node) == Lag::Snapshot {
+                    limit += TRANSFER_TIME.div_duration_f64(cx.failover());
+                }
+                // A written event is known to come, so it gets the whole time.
+                if step.strike.is_some() {
+                    return load.write_for(limit);
+                }
+                load.await_catch_up(step.node, limit)
+            }
+            // Without a majority, it has little to do after its start.
+            Verb::Return if step.strike.is_none() => load.write_for(HEAD_START_FAILOVERS),
+            _ => load.write_for(WATCH_FAILOVERS),
+        }
     }
 
     fn strike(
@@ -224,14 +271,24 @@ impl Walker {
         let victims = Victims::Nodes(vec![node]);
         match absence {
             Absence::Kill => _ = self.faults.insert(node, cx.inject(&Fault::Kill { victims })?),
+            Absence::Stop => _ = self.faults.insert(node, cx.inject_typed(&stop::of(victims))?),
             Absence::Power => _ = self.faults.insert(node, cx.cut_power(&[node])?),
             Absence::Pause => _ = self.faults.insert(node, cx.inject(&Fault::Pause { victims })?),
-            Absence::Cut | Absence::Mute | Absence::Deaf => {
+            Absence::Cut | Absence::Disconnect | Absence::Mute | Absence::Deaf => {
                 self.cuts.insert(node, absence);
                 cx.block(|from, to| self.is_cut(from, to))?;
             }
         }
+        if absence == Absence::Disconnect && cx.can_reset() {
+            let reset = cx.reset_connections(node);
+            // During other faults, a node may well have no connection.
+            self.has_failed_reset |= reset.is_err() && self.away() == [node];
+            unless_missed(reset)?;
+        }
         self.has_injected = true;
+        if node == cx.leader {
+            self.deposed.insert(node);
+        }
         // A leader then has writes that it cannot replicate.
         cx.clients.burst(node);
         if is_measurement && absence == Walker::silent_absence(cx) {
@@ -245,8 +302,7 @@ impl Walker {
     }
 
     fn bring_back(&mut self, cx: &mut Context<'_>, node: NodeId) -> Step {
-        self.unchecked.insert(node);
-        self.missed.remove(&node);
+        self.note_return(cx, node);
         // Requests reach it before it has heard what it missed.
         cx.clients.burst(node);
         if self.cuts.remove(&node).is_some() {
@@ -256,6 +312,11 @@ impl Walker {
             Some(fault) => cx.undo(fault),
             None => Ok(()),
         }
+    }
+
+    fn note_return(&mut self, cx: &Context<'_>, node: NodeId) {
+        let acknowledged = cx.clients.writes_acknowledged(node);
+        self.unchecked.insert(node, Unchecked { acknowledged, failed_checks: 0 });
     }
 
     fn degrade(&mut self, cx: &mut Context<'_>, step: &WalkStep) -> Step {
@@ -278,7 +339,7 @@ impl Walker {
     /// Undoes the degradation, if there is one. That restarts a node which has exited because of it.
     fn end_degradation(&mut self, cx: &mut Context<'_>) -> Step {
         let Some((node, fault)) = self.degraded.take() else { return Ok(()) };
-        self.unchecked.insert(node);
+        self.note_return(cx, node);
         cx.undo(fault)
     }
 
@@ -306,18 +367,25 @@ impl Walker {
         // 2. Most protocols elect the node with the longest log, so only this one gets the leader's last writes.
         if cx.can_split() {
             cx.block(|from, to| self.is_cut(from, to) || (from == old && to != node))?;
-            cx.clients.burst(old);
-            unless_missed(cx.with_writes_at(old, || cx.linger(HEAD_START_FAILOVERS)))?;
+            unless_missed(cx.with_writes_at(old, || {
+                cx.clients.markers.locked().make_due();
+                cx.clients.burst(old);
+                cx.linger(HEAD_START_FAILOVERS)
+            }))?;
         }
 
-        // 3. Take the leader away until it is replaced or, if the others need its vote, until they have given up on it.
-        self.leave(cx, old, Walker::silent_absence(cx))?;
-        if self.has_majority(cx) {
-            cx.leader = cx.elected(&self.present(cx))?;
-        } else {
+        // 3. Take the leader away. If the others need its vote, that lasts until they have given up on it.
+        let disconnects = cx.rng.random_bool(DISCONNECTS_LEADER) && self.can_disconnect(cx);
+        self.leave(cx, old, if disconnects { Absence::Disconnect } else { Walker::silent_absence(cx) })?;
+        if !self.has_majority(cx) {
             cx.linger(WATCH_FAILOVERS)?;
+            return self.bring_back(cx, old);
         }
-        self.bring_back(cx, old)
+
+        // 4. Otherwise it misses the step's writes, so that its log conflicts with that of its successor.
+        self.replaced = Some(old);
+        cx.leader = cx.elected(&self.present(cx))?;
+        Ok(())
     }
 
     /// Lets the cluster react to a step. Returns whether it has waited for writes, and got some.
@@ -326,14 +394,26 @@ impl Walker {
         let time = cx.failover() * step.wait_percent / 100;
         cx.extend(time);
         cx.sleep(time)?;
-        if step.writes == 0 || !self.can_serve(cx) {
+        if step.writes == 0 {
             return Ok(false);
         }
 
-        // 2. Let the clients write.
+        // 2. A leader without a majority gets some writes too. The others will lack those, or have conflicting ones.
+        if !self.can_serve(cx) {
+            if matches!(step.verb, Verb::Leave(_)) && cx.is_up(cx.leader) {
+                cx.clients.markers.locked().make_due();
+                WalkLoad::new(cx, self.present(cx)).write_for(HEAD_START_FAILOVERS)?;
+            }
+            return Ok(false);
+        }
+
+        // 3. Let the clients write.
         let writes_before = cx.clients.writes();
-        if !self.await_writes(cx, step.writes.into())? {
-            self.stalled_steps += 1;
+        let limit = if self.degraded.is_some() { DEGRADED_FAILOVERS } else { cx.timeout_failovers() };
+        if !WalkLoad::new(cx, self.present(cx)).await_writes(step.writes.into(), limit)? {
+            if self.degraded.is_none() {
+                self.stalled_steps += 1;
+            }
             return Ok(false);
         }
         self.stalled_steps = 0;
@@ -356,69 +436,24 @@ impl Walker {
 
     /// Checks the nodes that have returned, before another fault or a snapshot repairs them.
     fn check_returned(&mut self, cx: &mut Context<'_>) -> Step {
-        let mut returned = self.present(cx);
-        returned.retain(|node| self.unchecked.contains(node));
-        if returned.is_empty() {
-            return Ok(());
+        let mut returned = Vec::new();
+        for node in self.present(cx) {
+            let Some(mut unchecked) = self.unchecked.remove(&node) else { continue };
+            if cx.clients.writes_acknowledged(node) > unchecked.acknowledged || has_caught_up(cx, node) {
+                returned.push(node);
+                continue;
+            }
+            // Further steps would cure a node that is stuck, so a drawn walk leaves it to the recovery check.
+            unchecked.failed_checks += 1;
+            if unchecked.failed_checks >= FAILED_CHECKS_MAX && cx.given.walk.is_empty() {
+                return Err(Halt::NotReached);
+            }
+            self.unchecked.insert(node, unchecked);
         }
-        self.unchecked.retain(|node| !returned.contains(node));
         if cx.has_wrong_markers(&returned) || !cx.run.monitor.violations().is_empty() {
             return Err(Halt::NotReached);
         }
         Ok(())
-    }
-
-    /// Keeps the clients writing ahead of the run's rate for some failover times.
-    fn write_for(&self, cx: &Context<'_>, time: f64) -> Step {
-        let mut targets = self.burst_targets(cx).into_iter().cycle();
-        for _ in 0..WATCH_BURSTS {
-            if let Some(node) = targets.next() {
-                cx.clients.burst_writers(node);
-            }
-            cx.with_writes(|| cx.linger(time / f64::from(WATCH_BURSTS)))?;
-        }
-        Ok(())
-    }
-
-    /// Returns the nodes whose clients may write ahead of the run's rate. Commands and jobs would queue up instead.
-    fn burst_targets(&self, cx: &Context<'_>) -> Vec<NodeId> {
-        if cx.capabilities.runs_commands || cx.cluster.roles().len() > 1 {
-            return Vec::new();
-        }
-        self.present(cx)
-    }
-
-    /// Waits a short time for so many writes, and returns whether there was any.
-    fn await_writes(&self, cx: &Context<'_>, writes: u64) -> Step<bool> {
-        let before = cx.clients.writes();
-        let written = || cx.clients.writes() - before;
-        // At a low rate, a walk would spend most of its time here, so the first writes are sent early.
-        let mut targets = self.burst_targets(cx).into_iter().cycle();
-        let mut last_burst: Option<Instant> = None;
-        let mut has_written = |count: u64, burst_interval: Duration| {
-            if written() < count.min(EARLY_WRITES_MAX)
-                && last_burst.is_none_or(|last| last.elapsed() >= burst_interval)
-                && let Some(node) = targets.next()
-            {
-                cx.clients.burst_writers(node);
-                last_burst = Some(Instant::now());
-            }
-            written() >= count
-        };
-        cx.with_writes(|| {
-            // 1. The first write may need an election. Until then, requests hang and use up the clients.
-            let burst_interval = cx.failover().max(BURST_INTERVAL);
-            cx.clients.markers.locked().make_due();
-            cx.wait_at_most(cx.timeout_failovers(), || has_written(1, burst_interval))?;
-            if written() == 0 {
-                return Ok(false);
-            }
-            // 2. The first marker may have been lost in that election.
-            cx.clients.markers.locked().make_due();
-            let limit = WRITES_TIME.div_duration_f64(cx.failover()).max(WRITES_FAILOVERS);
-            cx.wait_at_most(limit, || has_written(writes, BURST_INTERVAL))?;
-            Ok(true)
-        })
     }
 
     /// Returns whether the nodes that are present should take writes.
@@ -426,13 +461,29 @@ impl Walker {
         self.has_majority(cx) && (cx.role().fails_over || self.present(cx).contains(&cx.leader))
     }
 
+    /// Returns whether a majority would outlast the loss of one more node.
+    pub(super) fn can_spare_node(&self, cx: &Context<'_>) -> bool {
+        self.present(cx).len() > cx.nodes.len() / 2 + 1
+    }
+
     fn has_majority(&self, cx: &Context<'_>) -> bool {
         2 * self.present(cx).len() > cx.nodes.len()
     }
 
     fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        matches!(self.cuts.get(&from), Some(Absence::Cut | Absence::Mute))
-            || matches!(self.cuts.get(&to), Some(Absence::Cut | Absence::Deaf))
+        matches!(self.cuts.get(&from), Some(Absence::Cut | Absence::Disconnect | Absence::Mute))
+            || matches!(self.cuts.get(&to), Some(Absence::Cut | Absence::Disconnect | Absence::Deaf))
+    }
+}
+
+/// Returns whether a node soon has the leader's writes. An applied index shows that far sooner than probe writes do.
+fn has_caught_up(cx: &Context<'_>, node: NodeId) -> bool {
+    match cx.applied(cx.leader) {
+        Some(target @ 1..) => {
+            let reaches_target = || cx.applied(node).filter(|index| *index >= target);
+            cx.until(cx.timeout_failovers(), reaches_target).is_ok()
+        }
+        _ => cx.has_recovered(node),
     }
 }
 
@@ -441,16 +492,17 @@ fn can_crash(cx: &Context<'_>) -> bool {
 }
 
 /// Chooses the events at which a step strikes: mostly file-system calls, and otherwise log lines and connections.
-fn choose_events(cx: &Context<'_>, verb: &Verb, needs_snapshot: bool, rng: &mut Pcg64Mcg) -> Filter {
+fn choose_events(cx: &Context<'_>, verb: &Verb, lag: Lag, rng: &mut Pcg64Mcg) -> Filter {
     let memory = cx.cluster.hub.memory();
-    let is_about_files = needs_snapshot || matches!(verb, Verb::Watch | Verb::Action(_));
+    let is_about_files = lag >= Lag::Conflict || matches!(verb, Verb::Watch | Verb::Action(_));
     if Walker::can_strike_calls(cx) && rng.random_bool(if is_about_files { 0.9 } else { 0.75 }) {
         let purpose = match verb {
             Verb::Watch => Purpose::Watch { patience: Instant::now() + cx.failover() },
             _ if is_about_files => Purpose::RareWork,
             _ => Purpose::Other,
         };
-        return targets::uncommon_calls(memory, targets::Crashes::of(cx), purpose, rng);
+        let filter = targets::uncommon_calls(memory, targets::Crashes::of(cx), purpose, rng);
+        return if *verb == Verb::Return { targets::on_some_files(filter, rng) } else { filter };
     }
     targets::unusual_events(memory, rng)
 }
