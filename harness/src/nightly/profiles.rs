@@ -12,7 +12,7 @@ pub(super) const DEFAULT: &str = "default";
 pub(super) const VARY_ALL: &str = "--vary=all";
 /// It then takes over the weights of the profiles that it replaces. In a replicated system, where the order of faults
 /// matters most, it gets this weight instead.
-const REPLICATED_WEIGHT: f64 = 40.0;
+const REPLICATED_WEIGHT: f64 = 60.0;
 /// The flags of the conditions that it draws.
 const DRAWN_FLAGS: [&str; 7] =
     ["--nodes", "--groups", "--replicas", "--workload", "--read-level", "--node-arg", "--faults"];
