@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 
 use super::call::{Change, Side};
 use super::outside::Outside;
+use super::page_cache::PageCache;
 use super::state::State;
 use super::write_back::WriteBack;
 use crate::procfs::{has_signal, status_field};
@@ -27,6 +28,7 @@ pub(super) struct Device {
     pub(super) dir: PathBuf,
     pub(super) state: Mutex<State>,
     pub(super) outside: Mutex<Outside>,
+    pub(super) page_cache: PageCache,
     /// Whether a connection to the kernel is being served.
     pub(super) is_served: AtomicBool,
     /// Started on first use.
@@ -48,6 +50,7 @@ impl Device {
             dir,
             state: state.into(),
             outside: Mutex::default(),
+            page_cache: PageCache::default(),
             is_served: false.into(),
             write_back: Mutex::default(),
             write_back_pid: u32::MAX.into(),

@@ -32,6 +32,7 @@ pub mod marks;
 mod mount;
 mod ordered;
 mod outside;
+mod page_cache;
 mod plain;
 mod power;
 pub mod self_test;

@@ -108,6 +108,7 @@ impl Disk {
         let filesystem = FuseDisk(Arc::clone(&self.device));
         let session = Session::new(filesystem, &self.device.dir, &config).and_then(Session::spawn);
         let session = session.with_context(|| format!("mount a disk over {}", self.device.dir.display()))?;
+        self.device.page_cache.set_notifier(Some(session.notifier()));
         *self.session.locked() = Some(session);
         Ok(())
     }

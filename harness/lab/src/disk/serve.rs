@@ -155,6 +155,7 @@ fn to_usize(offset: u64) -> usize {
 
 impl Drop for FuseDisk {
     fn drop(&mut self) {
+        self.0.page_cache.set_notifier(None);
         self.0.is_served.store(false, Ordering::Relaxed);
     }
 }
@@ -414,8 +415,16 @@ impl Filesystem for FuseDisk {
         let is_mapped = flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let change = Change::Write { ino: ino.0, offset: to_usize(offset), bytes: bytes.to_vec(), is_mapped };
         // Newer kernels name the thread that has started a write-back.
-        match self.0.change(if is_mapped { 0 } else { request.pid() }, &change) {
-            Ok(applied) => reply.written(u32::try_from(applied.written_bytes).expect("a request is short")),
+        let result = self.0.change(if is_mapped { 0 } else { request.pid() }, &change);
+        let written = result.as_ref().map_or(0, |applied| applied.written_bytes);
+        // After a failed write-back of a mapping, a real file system keeps the page too.
+        if written < bytes.len() && !is_mapped {
+            let start = to_usize(offset);
+            let file_size = self.state().tree.file(ino.0).map_or(0, |file| file.size());
+            self.0.page_cache.evict(ino, start + written..start + bytes.len(), file_size);
+        }
+        match result {
+            Ok(_) => reply.written(u32::try_from(written).expect("a request is short")),
             Err(error) => reply.error(code(error)),
         }
     }

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
+use nix::errno::Errno;
 use nix::mount::{MsFlags, mount, umount};
 use nix::sched::{CloneFlags, unshare};
 use test_support::{Need, require};
@@ -207,6 +208,32 @@ fn the_model_agrees_with_ext4_on_a_full_disk() {
         agree("os.pwrite(empty, b'i', 16384)", "ENOSPC");
         agree("'read'", "read");
         drop(callers);
+        disk.unmount().unwrap();
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn the_bytes_of_a_failed_write_cannot_be_read() {
+    with_ext4(|work| {
+        let dir = work.join("simulated");
+        let disk = Disk::mount_tree(&dir, Tree::new(DiskModel::Ext4), 1).unwrap();
+        shell(&dir, "head -c 16384 /dev/zero >written; truncate -s 16384 sparse");
+        let fail_writes_to = |file: &str| {
+            let is_unchanged = format!("cmp -s -n 16384 {file} /dev/zero");
+            for size in [100, 5000, 16384] {
+                shell(&dir, &is_unchanged);
+                shell(
+                    &dir,
+                    &format!("! dd if=/dev/urandom of={file} bs={size} count=1 conv=notrunc 2>/dev/null"),
+                );
+                shell(&dir, &format!("timeout 10 sh -c 'until {is_unchanged}; do sleep 0.1; done'"));
+            }
+        };
+        disk.inject(DiskFault::Full);
+        fail_writes_to("sparse");
+        disk.watch(Box::new(|_, _, _| Err(Errno::EIO)));
+        fail_writes_to("written");
         disk.unmount().unwrap();
     });
 }
