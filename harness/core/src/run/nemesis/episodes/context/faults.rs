@@ -13,7 +13,7 @@ use crate::cluster::{Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Impairment, LabKind, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::faults::{packets, partition, stop, sync_stall};
+use crate::plan::faults::{kill, packets, partition, sync_stall};
 use crate::plan::{
     self, Cut, Fault, FaultKind, ImpairedLinks, Kind, Reach, Role, Settings, TypedFault, Victims,
 };
@@ -253,7 +253,8 @@ impl Context<'_> {
 
     /// Returns whether the role under attack takes graceful stops, and has not ignored one.
     pub(crate) fn can_stop(&self) -> bool {
-        self.kinds().contains(&stop::KIND) && !self.has_outlasted_grace(self.role())
+        let is_allowed = kill::KIND.graceful_form().is_some_and(|stop| self.kinds().contains(stop));
+        is_allowed && !self.has_outlasted_grace(self.role())
     }
 
     pub(crate) fn can_reset(&self) -> bool {

@@ -7,7 +7,7 @@ use super::super::context::names::{
     STEADY, TAKEOVER, WALK, strikes_calls,
 };
 use super::super::scripts::{SCRIPTS, situation};
-use crate::plan::faults::stop;
+use crate::plan::faults::kill;
 use crate::plan::{Absence, FaultKind, KILL_POINT, KindSet, Sequence, Settings, Verb};
 
 /// The families that a step can inject. The others need a healthy cluster, and come from the episode that a sequence
@@ -56,12 +56,13 @@ pub(crate) fn check_sequence(
             valid_names.join(", ")
         );
     }
+    let can_stop = kill::KIND.graceful_form().is_some_and(|stop| kinds.can_inject(stop));
     for step in &sequence.walk {
         ensure!(
             name == WALK || name == COMPOSE,
             "episode {name} cannot be followed by `steps`\nhint: only {WALK} takes them"
         );
-        let lacks_stop = step.verb == Verb::Leave(Absence::Stop) && !kinds.can_inject(&stop::KIND);
+        let lacks_stop = step.verb == Verb::Leave(Absence::Stop) && !can_stop;
         ensure!(
             step.verb.is_allowed(&settings.faults) && !lacks_stop,
             "the run has no fault for the step `{step}`\nhint: check `set faults`"

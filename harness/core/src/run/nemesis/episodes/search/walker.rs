@@ -16,7 +16,6 @@ use super::targets::{self, Purpose};
 use super::walk_load::WalkLoad;
 use crate::node_id::NodeId;
 use crate::observe::Hit;
-use crate::plan::faults::stop;
 use crate::plan::{Absence, Fault, FaultKind, TypedFault, Verb, Victims, WalkStep};
 use crate::threads::Lock;
 
@@ -271,7 +270,10 @@ impl Walker {
         let victims = Victims::Nodes(vec![node]);
         match absence {
             Absence::Kill => _ = self.faults.insert(node, cx.inject(&Fault::Kill { victims })?),
-            Absence::Stop => _ = self.faults.insert(node, cx.inject_typed(&stop::of(victims))?),
+            Absence::Stop => {
+                let stop = TypedFault::from(Fault::Kill { victims }).graceful();
+                self.faults.insert(node, cx.inject_typed(&stop)?);
+            }
             Absence::Power => _ = self.faults.insert(node, cx.cut_power(&[node])?),
             Absence::Pause => _ = self.faults.insert(node, cx.inject(&Fault::Pause { victims })?),
             Absence::Cut | Absence::Disconnect | Absence::Mute | Absence::Deaf => {
