@@ -223,11 +223,6 @@ impl ChildRun {
         self.coverage()?.known_failure.as_deref()
     }
 
-    /// Returns the kinds of the faults that were injected.
-    pub(super) fn fault_kinds(&self) -> BTreeSet<String> {
-        self.coverage().map(|coverage| coverage.faults.keys().cloned().collect()).unwrap_or_default()
-    }
-
     /// This run's contribution to its profile.
     pub(super) fn stats(&self, time_ms: u64) -> ProfileStats {
         let mut stats = ProfileStats {

@@ -46,8 +46,6 @@ pub(crate) struct Class {
     pub(crate) struck: BTreeMap<String, u64>,
     /// The episodes that waited for it in vain.
     pub(crate) missed: u64,
-    /// The strikes after which the node never recovered.
-    pub(crate) fatal: u64,
 }
 
 /// A memory file.
@@ -60,11 +58,6 @@ pub struct Memories {
 impl Class {
     pub(crate) fn times_seen(&self) -> u64 {
         self.seen.values().fold(0, |sum, count| sum.saturating_add(*count))
-    }
-
-    /// Returns the factor on its chance of a strike. Each fatal one halves it, but a fix must still get tested.
-    pub(crate) fn discount(&self) -> f64 {
-        1.0 / f64::from(1 << self.fatal.min(4))
     }
 
     /// Counts the strikes whose label starts with `prefix`.
@@ -110,7 +103,6 @@ impl Memory {
             join_all(&mut own.seen, &class.seen);
             join_all(&mut own.struck, &class.struck);
             own.missed = join(own.missed, class.missed);
-            own.fatal = join(own.fatal, class.fatal);
         }
         other.call_pairs.iter().for_each(|&pair| _ = self.add_call_pair(pair));
         let room = ASSERTIONS_MAX.saturating_sub(self.assertions.len());

@@ -13,7 +13,6 @@ use super::Runner;
 use super::job::{Job, Purpose, Task};
 use crate::exit::Cause;
 use crate::nightly::config::{Time, flag_name, has_own_speed};
-use crate::nightly::profiles::VARY_ALL;
 use crate::nightly::record::STORED;
 use crate::nightly::record::{Example, Recipe, Record, State};
 use crate::nightly::report::duration;
@@ -51,14 +50,6 @@ impl Runner<'_> {
             let has_own_audit = recipe.args.iter().any(|arg| OWN_AUDIT.contains(&flag_name(arg)));
             if usage.has_overspent_on_audits(job_ms.saturating_sub(*triage_ms)) && !has_own_audit {
                 recipe.args.push("--audit-time=0s".to_owned());
-            }
-            let draws_kinds = recipe.args.iter().any(|arg| arg == VARY_ALL)
-                && recipe
-                    .args
-                    .iter()
-                    .all(|arg| !["--faults", "--nemesis", "--first"].contains(&flag_name(arg)));
-            if draws_kinds && let Some(kind) = self.repeats.avoided_kind(self.tonight().launched) {
-                recipe.args.push(format!("--faults=all,-{kind}"));
             }
             let speed =
                 Some(self.speed.factor()).filter(|speed| *speed > 1 && gains_from_speed(&recipe.args));

@@ -268,7 +268,7 @@ impl Runner<'_> {
         }
         for problem in &problems {
             if problem.cause == Cause::Cluster && !job.task.is_crash_test() {
-                self.repeats.note(&problem.signature, &outcome.fault_kinds());
+                self.repeats.note(&problem.signature);
             }
         }
         let unaccepted = self.record_problems(job, profile, outcome, &problems)?;

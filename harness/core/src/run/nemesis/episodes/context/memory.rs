@@ -1,4 +1,4 @@
-//! Saves the later runs of a night from paying again for what this one has learned.
+//! Saves the later runs of a night from measuring the failover time again.
 
 use std::time::Duration;
 
@@ -22,16 +22,6 @@ impl Context<'_> {
         let Some(time_ms) = self.run.coverage.locked().failover_ms else { return };
         let key = self.timing_key();
         self.cluster.hub.with_own(|own| own.failovers_ms.insert(key, time_ms));
-    }
-
-    /// Notes the crash points after which a node was lost for good. Striking them again would end more runs in the same way.
-    pub(super) fn remember_fatal_strikes(&mut self) {
-        let lost = self.cluster.lost();
-        for (node, class) in std::mem::take(&mut self.last_strikes) {
-            if lost.contains(&node) {
-                self.cluster.hub.with_own(|own| own.class_mut(&class).map(|class| class.fatal += 1));
-            }
-        }
     }
 
     /// Returns a hash of the settings on which the failover time may depend.

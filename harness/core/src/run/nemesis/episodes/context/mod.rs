@@ -127,8 +127,6 @@ pub struct Context<'a> {
     pub(super) long_fill_time: Duration,
     /// Once this has fired, every wait ends early.
     pub(super) trap: Option<Trap>,
-    /// The class of the event at which each node was last struck in this episode.
-    pub(super) last_strikes: BTreeMap<NodeId, String>,
     /// The position of the role under attack, and the settings with its size and its faults.
     pub(super) role_index: usize,
     pub(super) settings: Settings,
@@ -206,7 +204,6 @@ impl<'a> Context<'a> {
             done: Sequence::default(),
             long_fill_time: Duration::ZERO,
             trap: None,
-            last_strikes: BTreeMap::new(),
             role_index,
             settings: settings_of(role, run.spec.settings(), run.spec.kinds),
             group: 1,
@@ -275,7 +272,6 @@ impl<'a> Context<'a> {
         let findings = self.findings.take();
         ended(self.wind_down())?;
         let has_recovered = ended(self.recover())?;
-        self.remember_fatal_strikes();
         if has_recovered {
             self.compare_markers();
         }

@@ -127,7 +127,6 @@ impl Strikes {
         let id = injected?;
         if cx.is_active(id) && !is_late {
             note_strike(cx.cluster, &hit, &fault);
-            cx.last_strikes.insert(hit.node, hit.pattern.class());
             self.has_struck = true;
         }
         Ok((id, fault))

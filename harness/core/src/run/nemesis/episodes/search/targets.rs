@@ -91,8 +91,7 @@ pub(crate) fn ranked(memory: &Memory, crashes: Crashes, rng: &mut Pcg64Mcg) -> V
             for (is_starting, is_regular) in at_start.into_iter().chain(later) {
                 let tries = class.times_struck(&Hit::moment(pattern.kind, is_starting)) + class.missed;
                 // Rarity and weight only tilt the order, so that runs without a memory differ.
-                let weight = class.discount() * point_weight(side, call, crashes)
-                    / (class.times_seen() as f64 + 1.0).powf(0.15);
+                let weight = point_weight(side, call, crashes) / (class.times_seen() as f64 + 1.0).powf(0.15);
                 let rank = (tries as f64 + rng.random::<f64>()) / weight;
                 points.push((rank, Point { pattern: pattern.clone(), is_starting, is_regular }));
             }
@@ -144,10 +143,7 @@ pub(crate) fn filter(
         aimed.contains(&point)
             || (is_rare
                 && class_fraction(salt, seen)
-                    < RARE_SHARE
-                        * memory.class(seen.class).map_or(1.0, Class::discount)
-                        * point_weight(side, call, crashes)
-                        / (1.0 + tries() as f64))
+                    < RARE_SHARE * point_weight(side, call, crashes) / (1.0 + tries() as f64))
     })
 }
 
@@ -173,14 +169,13 @@ pub(crate) fn uncommon_calls(
             _ => RARE_SHARE * point_weight(side, call, crashes).sqrt(),
         };
         if let Some(class) = memory.class(seen.class) {
-            share *= class.discount();
             if class.times_seen() > most / COMMON_DIVISOR {
                 share = 0.0;
             }
             if let Purpose::Watch { patience } = purpose
                 && Instant::now() >= patience
             {
-                share = share.max(LATE_SHARE * class.discount());
+                share = share.max(LATE_SHARE);
             }
         }
         // A start has many calls, which would leave none of the strikes for the catch-up after it. But some nodes
@@ -214,7 +209,7 @@ pub(crate) fn unusual_events(memory: Memory, rng: &mut Pcg64Mcg) -> Filter {
         let share = match memory.class(seen.class) {
             _ if matches!(seen.kind, Kind::Call(..)) || seen.is_starting => return false,
             Some(class) if class.seen.contains_key(STEADY) => UNUSUAL_SHARE / 6.0,
-            Some(class) => UNUSUAL_SHARE * class.discount() / (1.0 + (class.times_struck("") as f64).ln_1p()),
+            Some(class) => UNUSUAL_SHARE / (1.0 + (class.times_struck("") as f64).ln_1p()),
             None => UNUSUAL_SHARE,
         };
         class_fraction(salt, seen) < share
