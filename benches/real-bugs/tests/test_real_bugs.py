@@ -68,6 +68,23 @@ def test_zookeepers_gap_must_be_in_a_diff_from_memory(tmp_path, source, proposal
 
 
 @pytest.mark.parametrize(
+    ("source", "first_proposal", "is_hit"),
+    [
+        ("Using", "0x400000850", True),
+        ("Use txnlog and", "0x400000850", False),
+        ("Using", "0x500000001", False),
+    ],
+)
+def test_zookeepers_gap_may_show_as_a_truncation_inside_an_epoch(tmp_path, source, first_proposal, is_hit):
+    follower = [
+        "[myid=1] Truncating log to get in sync with the leader 0x400000834",
+        f"[myid=1] Got zxid {first_proposal} expected 0x1",
+    ]
+    leader = [f"[handler] {source} committedLog for peer sid: 1", "[handler] Sending TRUNC zxid=0x400000834"]
+    assert matches_row("zookeeper-4925", "violation: divergent replicas", [follower, leader], tmp_path) == is_hit
+
+
+@pytest.mark.parametrize(
     ("story", "is_hit"),
     [
         ("begin restart compact begin finish restart", True),
