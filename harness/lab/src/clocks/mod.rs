@@ -24,6 +24,7 @@
 mod epoch;
 mod fault;
 mod function;
+#[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "the clocks need x86-64"))]
 mod page;
 mod speed;
 mod start;
