@@ -12,6 +12,29 @@ trap 'jobs -pr | xargs -r kill; rm -rf "$work"' EXIT
 
 step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
 
+# expect CODES COMMAND...: runs the command, which must exit with one of the codes, such as "0 10".
+expect() {
+  local code=0
+  "${@:2}" || code=$?
+  [[ " $1 " = *" $code "* ]] || { echo "exit code $code, not $1: ${*:2}" >&2 && return 1; }
+}
+
+# Calls the script's function `check` with each argument, and fails at the end if any call did.
+check_each() {
+  local name code failed=()
+  for name; do
+    step "$name"
+    # A subshell in a condition would ignore `set -e`.
+    set +e
+    (set -e && check "$name")
+    code=$?
+    set -e
+    [ "$code" = 0 ] || failed+=("$name")
+  done
+  step "done; failed: ${failed[*]:-none}"
+  [ ${#failed[@]} = 0 ]
+}
+
 # Installs Node.js, and the npm packages in its arguments into $work/js.
 install_npm_packages() {
   micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/node" nodejs=22.22.3
@@ -20,16 +43,20 @@ install_npm_packages() {
     --prefix "$work/js" "$@"
 }
 
-# Installs the tools and servers that the tests need, and the packages in its arguments. Debian's packages need root.
-install_servers() {
-  local apt packages=(iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl
-    prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse
-    skopeo docker-registry gosu python3-psycopg2 musl-tools default-jdk-headless procps "$@")
-  if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! dpkg -s "${packages[@]}" &>/dev/null; then
-    apt=(apt-get -qq -o DPkg::Lock::Timeout=60 -o Acquire::Retries=3)
+# Installs the packages in its arguments, if it runs as root on Debian.
+install_debian_packages() {
+  local apt=(apt-get -qq -o DPkg::Lock::Timeout=60 -o Acquire::Retries=3)
+  if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! dpkg -s "$@" &>/dev/null; then
     "${apt[@]}" update
-    DEBIAN_FRONTEND=noninteractive "${apt[@]}" install -y --no-install-recommends "${packages[@]}" >/dev/null
+    DEBIAN_FRONTEND=noninteractive "${apt[@]}" install -y --no-install-recommends "$@" >/dev/null
   fi
+}
+
+# Installs the tools and servers that the tests need, and the Debian packages in its arguments.
+install_servers() {
+  install_debian_packages iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl \
+    prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse \
+    skopeo docker-registry gosu python3-psycopg2 musl-tools default-jdk-headless procps "$@"
   # Debian's etcd has a real bug that a run can find (docs/findings.md), so it cannot serve as a control.
   micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/etcd" \
     --file benches/real-bugs/locks/etcd-3.4.16.conda.txt

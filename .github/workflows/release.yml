@@ -1,4 +1,5 @@
-# Builds the wheel and a portable archive, and keeps them as artifacts of the workflow run. It publishes nothing.
+# Builds the wheel and a portable archive for x86-64 and for Arm, and keeps them as artifacts of the workflow run.
+# It publishes nothing.
 name: release
 
 on:
@@ -11,7 +12,15 @@ permissions:
 
 jobs:
   build:
-    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - architecture: x86_64
+            runner: ubuntu-24.04
+          - architecture: aarch64
+            runner: ubuntu-24.04-arm
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
@@ -22,7 +31,7 @@ jobs:
       - name: Build the wheel
         uses: PyO3/maturin-action@v1
         with:
-          target: x86_64
+          target: ${{ matrix.architecture }}
           manylinux: "2_28"
           rust-toolchain: stable
           args: --release --locked --out dist
@@ -41,7 +50,7 @@ jobs:
       - name: Pack the wheel's binary as an archive
         run: |
           version=$("$RUNNER_TEMP/venv/bin/ordeal" --version | cut -d ' ' -f 2)
-          name=ordeal-$version-x86_64-linux-gnu
+          name=ordeal-$version-$(uname -m)-linux-gnu
           mkdir "$name" archive
           cp "$RUNNER_TEMP/venv/bin/ordeal" README.md LICENSE-APACHE LICENSE-MIT "$name"
           "$name/ordeal" man "$name/man1"
@@ -51,12 +60,12 @@ jobs:
 
       - uses: actions/upload-artifact@v4
         with:
-          name: wheel
+          name: wheel-${{ matrix.architecture }}
           path: dist/*.whl
           if-no-files-found: error
 
       - uses: actions/upload-artifact@v4
         with:
-          name: archive
+          name: archive-${{ matrix.architecture }}
           path: archive/
           if-no-files-found: error
