@@ -48,8 +48,11 @@ fn resolves(page: &Path, link: &str) -> bool {
 fn every_link_leads_to_a_file_and_a_heading() {
     let (mut count, mut broken) = (0, Vec::new());
     for page in pages(Path::new(env!("CARGO_MANIFEST_DIR"))) {
-        for rest in prose(&page).split("](").skip(1).filter(|rest| !rest.starts_with("http")) {
+        for rest in prose(&page).split("](").skip(1) {
             let link = rest.split(')').next().unwrap();
+            if link.contains("://") {
+                continue;
+            }
             count += 1;
             if !resolves(&page, link) {
                 broken.push(format!("{}: {link}", page.display()));
