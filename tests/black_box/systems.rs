@@ -54,6 +54,28 @@ fn the_example_answers_its_workloads() {
 }
 
 #[test]
+fn a_refusal_that_the_client_calls_unknown_is_quoted_with_its_remedy() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    let refusal = r#"    if not ADDRESS[0].endswith(".1") or (op["key"].startswith("k") and op["id"] % 4):
+        return {"type": "unknown", "error": "not primary"}
+    try:
+        connection ="#;
+    example.edit("client.py", "    try:\n        connection =", refusal);
+    example
+        .run("system check system.toml")
+        .exits(0)
+        .stdout_has("unknown at n2, n3")
+        .stdout_has("not primary");
+
+    let run = "run --system system.toml --workload register --faults none --op-timeout 5s --time 2s --json";
+    let result = json(&example.run(run).exits(0).stdout);
+    let weak = result["weak"].as_array().expect("a list");
+    let few = weak.iter().find(|weakness| weakness["kind"] == "few-operations").expect("a weakness");
+    assert!(few["reason"].as_str().expect("a reason").contains("not primary"), "{few}");
+    assert!(few["hint"].as_str().expect("a hint").contains("`fail`"), "{few}");
+}
+
+#[test]
 fn the_schedules_of_known_bugs_are_accepted() {
     let Some(example) = Example::needing("etcd") else { return };
     for (bug, need) in [

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::{NodeId, ReadLevel};
 use ordeal_harness_core::internal::spec::{FileAdapter, Layer};
-use ordeal_harness_core::internal::{nanos, registry, trial, try_commands, try_jobs};
+use ordeal_harness_core::internal::{
+    error_excerpt, nanos, one_line, registry, trial, try_commands, try_jobs,
+};
 use ordeal_history::display::counted;
 use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, Outcome};
@@ -21,6 +23,9 @@ use crate::system::{ClientSetup, Contact, System, SystemClient};
 
 /// How long an operation, or the election of a leader, may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a node that need not serve gets to answer a write.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+const ERROR_CHARS_MAX: usize = 200;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a script starts over after an unknown outcome.
@@ -141,6 +146,9 @@ fn check_cluster(
             ),
         }
     }
+    if capabilities.takes_probe_writes && setup.members.len() > 1 {
+        passed("writes", &write_to_each_node(&**system, &setup)?);
+    }
     for name in &summary.actions {
         // An action may suit only the leader, or only a follower. If none accepts it, n1 gives the reason.
         let mut answer = system.action(name, NodeId(1));
@@ -163,6 +171,40 @@ fn check_cluster(
         bail!("{node} crashed: {reason}\nhint: see {}", cluster.log_file(*node).display());
     }
     Ok(())
+}
+
+/// Says how each node answers a write. A run sends requests to all nodes, and not only to the one that serves.
+fn write_to_each_node(system: &dyn System, setup: &ClientSetup) -> anyhow::Result<String> {
+    let mut accepting = Vec::new();
+    let mut refusing = Vec::new();
+    let mut unknown = Vec::new();
+    let mut unknown_error = None;
+    for &node in setup.members.keys() {
+        let mut alone = ClientSetup { prefer: node, deadline: NODE_TIMEOUT, ..setup.clone() };
+        alone.members.retain(|member, _| *member == node);
+        match system.client(alone)?.call("probe-0", &Call::Write("probe".into())).0 {
+            Outcome::Ok(..) => accepting.push(node.to_string()),
+            Outcome::Failed(_) => refusing.push(node.to_string()),
+            Outcome::Unknown(error) => {
+                unknown.push(node.to_string());
+                unknown_error.get_or_insert(error);
+            }
+        }
+    }
+    let mut parts = Vec::new();
+    for (answer, nodes) in [("accepted by", accepting), ("refused by", refusing), ("unknown at", unknown)] {
+        if !nodes.is_empty() {
+            parts.push(format!("{answer} {}", nodes.join(", ")));
+        }
+    }
+    let mut text = parts.join("; ");
+    if let Some(error) = unknown_error {
+        text += &format!(
+            "\n  | {}\nhint: if this error means that nothing was done, let the client answer `fail`, or runs will be weak",
+            error_excerpt(&one_line(&error), ERROR_CHARS_MAX)
+        );
+    }
+    Ok(text)
 }
 
 /// Returns the names of the leaders. A sharded system has several.
