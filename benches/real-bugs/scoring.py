@@ -25,10 +25,20 @@ class Benchmark:
     seeds: list[int]
 
     def searches(self, bug: Bug) -> list[Trial]:
-        """Returns a trial for each seed. A bug that an earlier build found needs the others only if the first misses."""
+        """Returns the trials that are needed, given the results so far, to tell whether most seeds hit."""
         trials = [replace(self.trial(bug, f"seed-{seed}", bug.buggy), seed=seed) for seed in self.seeds]
-        has_missed = self.results.get(trials[0]) is not None and self.hit_time(trials[0]) is None
-        return trials[:1] if bug.found_before and not has_missed else trials
+        # A bug that an earlier build found needs further seeds only if the first misses.
+        if bug.found_before and not self.has_missed(trials[0]):
+            return trials[:1]
+        # A seed is left out for as long as those before it can still decide the row.
+        hits_needed = len(trials) // 2 + 1
+        misses_needed = len(trials) - hits_needed + 1
+        for count in range(hits_needed, len(trials)):
+            possible_hits = sum(not self.has_missed(trial) for trial in trials[:count])
+            possible_misses = sum(self.hit_time(trial) is None for trial in trials[:count])
+            if possible_hits >= hits_needed or possible_misses >= misses_needed:
+                return trials[:count]
+        return trials
 
     def control(self, bug: Bug) -> Trial | None:
         """Returns the control once all searches have ended. Without a hit it has nothing to confirm."""
@@ -58,6 +68,9 @@ class Benchmark:
     def hit_time(self, trial: Trial) -> int | None:
         result = self.results.get(trial)
         return result.seconds if result and result.hit and result.seconds <= trial.seconds else None
+
+    def has_missed(self, trial: Trial) -> bool:
+        return self.results.get(trial) is not None and self.hit_time(trial) is None
 
     def control_passes(self, bug: Bug) -> bool:
         """A control may have other bugs, but it must have tested something. A weak run does not count."""

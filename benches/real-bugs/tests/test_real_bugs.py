@@ -1,5 +1,6 @@
 """Runs the benchmark's trials with the real binary on a small script, and checks the shipped rows and reports."""
 
+import itertools
 import re
 import subprocess
 import sys
@@ -145,10 +146,33 @@ def test_a_result_is_kept_until_its_trial_changes(tmp_path):
     assert results.get(replace(trial, seconds=2)) is None
 
 
+def record_searches(benchmark, bug, times):
+    """Gives each search that the benchmark asks for the time of its seed. A miss has none."""
+    while pending := [trial for trial in benchmark.searches(bug) if not benchmark.results.get(trial)]:
+        seconds = times[pending[0].seed - 1]
+        benchmark.results.put(pending[0], Result(seconds=seconds or 600, hit=seconds and "lost"), "build", 1)
+
+
+@pytest.mark.parametrize("seeds", range(1, 6))
+def test_leaving_out_seeds_never_changes_whether_most_of_them_hit(tmp_path, seeds):
+    for number, times in enumerate(itertools.product([10, None], repeat=seeds)):
+        benchmark = Benchmark(Results(tmp_path / f"{number}.json"), 600, list(range(1, seeds + 1)))
+        record_searches(benchmark, BUG, times)
+        assert benchmark.is_shown(BUG) == (2 * times.count(10) > seeds), times
+
+
+@pytest.mark.parametrize(("times", "seeds"), [([10, 10, 10], 2), ([None, None, 10], 2), ([None, 10, 10], 3)])
+def test_the_third_seed_runs_only_if_the_first_two_disagree(tmp_path, times, seeds):
+    benchmark = Benchmark(Results(tmp_path / "results.json"), 600, [1, 2, 3])
+    record_searches(benchmark, BUG, times)
+    assert len(benchmark.searches(BUG)) == seeds
+
+
 @pytest.mark.parametrize(
     ("times", "control", "is_found"),
     [
         ([10, 50, None], Result(states=1), True),
+        ([None, 50, 20], Result(states=1), True),
         ([10, 50, 20], Result(states=1, failures={"another bug": ""}), True),
         ([10, None, None], Result(states=1), False),
         ([10, 601, None], Result(states=1), False),
@@ -160,13 +184,12 @@ def test_a_result_is_kept_until_its_trial_changes(tmp_path):
 )
 def test_a_bug_is_found_by_most_seeds_and_a_control_without_it(tmp_path, times, control, is_found):
     benchmark = Benchmark(Results(tmp_path / "results.json"), 600, [1, 2, 3])
-    for trial, seconds in zip(benchmark.searches(BUG), times, strict=True):
-        benchmark.results.put(trial, Result(seconds=seconds or 600, hit=seconds and "lost"), "build", 1)
+    record_searches(benchmark, BUG, times)
     benchmark.results.put(benchmark.control(BUG), control, "build", 1)
     assert benchmark.is_found(BUG) == is_found
 
 
-@pytest.mark.parametrize(("first", "seeds"), [(None, [1]), (Result(10, hit="lost"), [1]), (Result(600), [1, 2, 3])])
+@pytest.mark.parametrize(("first", "seeds"), [(None, [1]), (Result(10, hit="lost"), [1]), (Result(600), [1, 2])])
 def test_a_bug_that_was_found_before_gets_further_seeds_only_after_a_miss(tmp_path, first, seeds):
     benchmark = Benchmark(Results(tmp_path / "results.json"), 600, [1, 2, 3])
     bug = replace(BUG, found_before=True)
