@@ -95,7 +95,7 @@ impl<'a> View<'a> {
                     1..=FAILING_MAX => {}
                     count => {
                         text += &prose(format!(
-                            "… and {} more: see `ordeal check --verbose`",
+                            "… and {} more: run `ordeal check --verbose` on the same history",
                             count - FAILING_MAX
                         ));
                     }
