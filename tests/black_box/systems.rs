@@ -61,11 +61,8 @@ fn a_refusal_that_the_client_calls_unknown_is_quoted_with_its_remedy() {
     try:
         connection ="#;
     example.edit("client.py", "    try:\n        connection =", refusal);
-    example
-        .run("system check system.toml")
-        .exits(0)
-        .stdout_has("unknown at n2, n3")
-        .stdout_has("not primary");
+    let check = example.run("system check system.toml").exits(0).stdout;
+    assert!(check.contains("unknown at n2, n3") && check.contains("not primary"), "{check}");
 
     let run = "run --system system.toml --workload register --faults none --op-timeout 5s --time 2s --json";
     let result = json(&example.run(run).exits(0).stdout);
