@@ -35,6 +35,7 @@ mod logs;
 mod markup;
 mod messages;
 pub(crate) mod page;
+pub(crate) mod quick_unknowns;
 pub(crate) mod repeat;
 mod run;
 mod sample;

@@ -25,6 +25,7 @@ use crate::plan::NodeNames;
 use crate::plan::{FaultKind, Plan};
 use crate::problem::{Problem, ProblemKind};
 use crate::report;
+use crate::report::quick_unknowns::name_unrecognized_error;
 use crate::system::System;
 use crate::threads::Lock;
 use crate::units::nanos;
@@ -177,6 +178,7 @@ impl<'a> Session<'a> {
             }
             if concluded.summary.exit == 0 {
                 coverage.weak = weaknesses(&coverage, &expected, &concluded);
+                name_unrecognized_error(&mut coverage.weak, &concluded.summary);
                 coverage.hint = few_episodes_hint(&coverage, &expected, &concluded);
                 coverage.suggested_speed = speed_hint(&coverage, &concluded);
             }

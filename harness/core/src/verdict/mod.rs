@@ -25,7 +25,6 @@ mod mentions;
 mod merge;
 mod metrics;
 mod object_trace;
-mod quick_unknowns;
 #[expect(clippy::missing_errors_doc, reason = "exported only by `internal`")]
 pub(crate) mod requests;
 pub(crate) mod require;

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Concluded, quick_unknowns};
+use super::Concluded;
 use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
 use crate::plan::{Entry, FaultKind, KindSet, Options, Role, Settings, TIME_MS_MAX, Victims, seconds};
-use crate::report::listing::Listing;
 use crate::system::NodeRole;
 use crate::system::external::commands::Kind;
 
@@ -47,11 +46,8 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
         false => format!("--time {}s", (3 * run.summary.settings.time_ms).min(TIME_MS_MAX).div_ceil(1_000)),
     };
     let failover = no_failover(coverage, run, time).filter(|_| expected.fails_over);
-    let mut operations =
+    let operations =
         few_operations(run.summary.operations, &run.summary.settings, coverage.lowest_rate, time);
-    if let Some(weakness) = &mut operations {
-        name_unrecognized_error(weakness, &run.summary);
-    }
     [
         coverage.speed.as_ref().and_then(|speed| speed.too_high.clone()),
         failover,
@@ -310,19 +306,6 @@ fn few_operations(
     };
     is_few
         .then(|| weakness("few-operations", format!("only {completed} of {sent} operations completed"), hint))
-}
-
-/// A longer timeout does not help if the outcomes were unknown because of an error.
-fn name_unrecognized_error(weakness: &mut Weakness, summary: &Summary) {
-    if summary.operations.unknown <= summary.operations.failed {
-        return;
-    }
-    let Ok(listing) = Listing::of_run(&summary.run_dir()) else { return };
-    if let Some(error) = quick_unknowns::frequent_error(&listing.entries(), summary.settings.op_timeout_ms) {
-        weakness.reason += &format!("; many were unknown after: {error}");
-        "answering `fail` in the client, if that error means that nothing was done"
-            .clone_into(&mut weakness.hint);
-    }
 }
 
 pub(super) fn weakness(kind: &str, reason: impl Into<String>, hint: impl Into<String>) -> Weakness {

@@ -5,14 +5,32 @@
 
 use ordeal_history::display::Status;
 
-use crate::report::entry::Entry;
-use crate::report::errors::{ErrorCount, error_excerpt};
+use super::entry::Entry;
+use super::errors::{ErrorCount, error_excerpt};
+use super::listing::Listing;
+use crate::artifacts::{Summary, Weakness};
 
 /// An error gets about a line of the summary.
 const ERROR_CHARS_MAX: usize = 100;
 
+/// If an error is why few operations completed, quotes it in that weakness, and replaces the advice of a longer timeout.
+pub(crate) fn name_unrecognized_error(weaknesses: &mut [Weakness], summary: &Summary) {
+    let Some(weakness) = weaknesses.iter_mut().find(|weakness| weakness.kind == "few-operations") else {
+        return;
+    };
+    if summary.operations.unknown <= summary.operations.failed {
+        return;
+    }
+    let Ok(listing) = Listing::of_run(&summary.run_dir()) else { return };
+    if let Some(error) = frequent_error(&listing.entries(), summary.settings.op_timeout_ms) {
+        weakness.reason += &format!("; many were unknown after: {error}");
+        "answering `fail` in the client, if that error means that nothing was done"
+            .clone_into(&mut weakness.hint);
+    }
+}
+
 /// Returns their most frequent error, if most unknown outcomes came within half of the timeout.
-pub(super) fn frequent_error(operations: &[&dyn Entry], timeout_ms: u64) -> Option<String> {
+fn frequent_error(operations: &[&dyn Entry], timeout_ms: u64) -> Option<String> {
     let limit_ns = timeout_ms * 1_000_000 / 2;
     let mut quick = Vec::new();
     let mut slow_count = 0;
