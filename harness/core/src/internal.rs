@@ -15,6 +15,7 @@ pub use crate::lab::stalls::prove_stalls;
 pub use crate::observe::is_glob_match;
 pub use crate::observe::memory::Memories;
 pub use crate::op::emulation::{Emulation, Keys};
+pub use crate::op::probe::{PROBE_KEY, probe_write};
 pub use crate::op::reject::{reject, unsupported};
 pub use crate::plan::kind::Kind;
 pub use crate::plan::kind_set::KindSet;

@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::{NodeId, ReadLevel};
 use ordeal_harness_core::internal::spec::{FileAdapter, Layer};
 use ordeal_harness_core::internal::{
-    error_excerpt, nanos, one_line, registry, trial, try_commands, try_jobs,
+    PROBE_KEY, error_excerpt, nanos, one_line, probe_write, registry, trial, try_commands, try_jobs,
 };
 use ordeal_history::display::counted;
 use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
@@ -25,6 +25,7 @@ use crate::system::{ClientSetup, Contact, System, SystemClient};
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node that need not serve gets to answer a write.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A quoted error gets about two lines of a terminal.
 const ERROR_CHARS_MAX: usize = 200;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -182,7 +183,7 @@ fn write_to_each_node(system: &dyn System, setup: &ClientSetup) -> anyhow::Resul
     for &node in setup.members.keys() {
         let mut alone = ClientSetup { prefer: node, deadline: NODE_TIMEOUT, ..setup.clone() };
         alone.members.retain(|member, _| *member == node);
-        match system.client(alone)?.call("probe-0", &Call::Write("probe".into())).0 {
+        match system.client(alone)?.call(PROBE_KEY, &probe_write()).0 {
             Outcome::Ok(..) => accepting.push(node.to_string()),
             Outcome::Failed(_) => refusing.push(node.to_string()),
             Outcome::Unknown(error) => {

@@ -6,6 +6,7 @@
 
 pub(crate) mod call;
 pub(crate) mod emulation;
+pub(crate) mod probe;
 pub(crate) mod reject;
 mod shape;
 pub(crate) mod watch;

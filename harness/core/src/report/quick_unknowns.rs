@@ -29,7 +29,7 @@ pub(crate) fn name_unrecognized_error(weaknesses: &mut [Weakness], summary: &Sum
     }
 }
 
-/// Returns their most frequent error, if most unknown outcomes came within half of the timeout.
+/// If most unknown outcomes came within half of the timeout, returns the most frequent error among those.
 fn frequent_error(operations: &[&dyn Entry], timeout_ms: u64) -> Option<String> {
     let limit_ns = timeout_ms * 1_000_000 / 2;
     let mut quick = Vec::new();

@@ -6,16 +6,16 @@
 
 use std::time::{Duration, Instant};
 
-use ordeal_history::Call;
 use ordeal_history::display::moment;
 
 use super::Run;
 use super::monitor::leaders::{CLAIM_LIFETIME_NS, Excess};
-use super::recovery::{WRITE_KEY, client_setup};
+use super::recovery::client_setup;
 use crate::artifacts::{FaultSpan, Warning, WarningKind, spans};
 use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::node_id::NodeId;
+use crate::op::probe::{PROBE_KEY, probe_write};
 use crate::op::{Completion, Op};
 use crate::system::{ClientSetup, Routing, printable};
 use crate::threads::{Lock, concurrently};
@@ -165,7 +165,7 @@ impl Run<'_> {
                 clients.push((node, client));
             }
         }
-        let op = Op::of_call(WRITE_KEY, Call::Write("probe".into()));
+        let op = Op::of_call(PROBE_KEY, probe_write());
         let began = Instant::now();
         for attempts in 1.. {
             let answers = concurrently(&mut clients, |(node, client)| {

@@ -11,6 +11,7 @@ use super::registry::Entry;
 use super::workers::Worker;
 use super::{Context, Generator, Members, Part, Setup, Workers};
 use crate::node_id::NodeId;
+use crate::op::probe::{PROBE_KEY, probe_write};
 use crate::op::{Completion, Op, Value};
 use crate::plan::{Options, Settings};
 use crate::rng::{Stream, generator};
@@ -128,7 +129,7 @@ impl RecoveryClient {
     /// Writes a key that no workload uses, without recording that.
     pub(crate) fn probe(&mut self) -> Completion {
         let deadline = Instant::now() + self.0.timeout;
-        self.0.client.invoke(&Op::of_call("probe-0", Call::Write("probe".into())), deadline)
+        self.0.client.invoke(&Op::of_call(PROBE_KEY, probe_write()), deadline)
     }
 
     /// Performs and records an operation.

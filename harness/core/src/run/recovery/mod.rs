@@ -26,8 +26,8 @@ use crate::threads::Lock;
 use crate::units::nanos;
 use crate::workload::Observers;
 use abilities::{Abilities, Ability};
+pub(super) use probes::client_setup;
 use probes::{Probes, Survey};
-pub(super) use probes::{WRITE_KEY, client_setup};
 pub(super) use stall::{STARVED_SHARE_MAX, StallClock, Times, Usage};
 
 /// A cluster is stuck if nothing gets better for the longest of this time, so many failovers and so many starts.

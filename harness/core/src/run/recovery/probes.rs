@@ -25,8 +25,6 @@ const KEYS_PER_GROUP: u32 = 8;
 /// The key whose value every node must come to show. The value is [`VALUE`] and a growing number.
 const MARKER_KEY: &str = "probe-1000000";
 const VALUE: &str = "probe";
-/// The first of the keys that show whether the cluster takes writes.
-pub(in crate::run) const WRITE_KEY: &str = "probe-0";
 /// The marker is written again at this interval, because a system may lose it.
 const MARKER_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -24,6 +24,7 @@ use super::file::Builtin;
 use super::socket::Socket;
 use super::template::{Hosts, Scope};
 use crate::node_id::NodeId;
+use crate::op::probe::{PROBE_KEY, probe_write};
 use crate::op::{Client, Completion, Keys, Op, Rejected, Value as Json, reject, unsupported};
 use crate::system::{RoundRobin, SystemClient};
 
@@ -141,7 +142,7 @@ impl Client for Adapter {
 impl Calls {
     /// Writes a key that no workload uses.
     pub(super) fn probe(&mut self) -> Outcome {
-        self.call("probe-0", &Call::Write("probe".into())).0
+        self.call(PROBE_KEY, &probe_write()).0
     }
 }
 

@@ -6,12 +6,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ordeal_history::{Call, Outcome};
+use ordeal_history::Outcome;
 
 use super::conditions::whole;
 use super::{Context, Step};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
+use crate::op::probe::{PROBE_KEY, probe_write};
 use crate::run::recovery::client_setup;
 use crate::system::Gauge;
 use crate::threads::alongside;
@@ -94,7 +95,7 @@ impl Context<'_> {
         let write = |_, ended: &Latch| {
             let Ok(mut client) = system.client(setup.clone()) else { return Ok(()) };
             while !is_full() && !ended.is_set() {
-                match client.call("probe-0", &Call::Write("probe".into())).0 {
+                match client.call(PROBE_KEY, &probe_write()).0 {
                     Outcome::Ok(..) => _ = written.fetch_add(1, Ordering::Relaxed),
                     Outcome::Failed(_) | Outcome::Unknown(_) => _ = ended.wait(RETRY_PAUSE),
                 }
