@@ -2,7 +2,7 @@
 //!
 //! Unless its configuration names one, a client belongs to the cluster of most of its endpoints. The first node to
 //! answer cannot decide that, since it may be a copy or belong to another cluster. The other endpoints are asked
-//! once, in parallel, until a majority agrees.
+//! in parallel, until a majority agrees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
@@ -20,12 +20,21 @@ pub(crate) struct Affinity {
     named: Option<ClusterId>,
     found: Option<ClusterId>,
     endpoints: BTreeSet<String>,
+    /// Each endpoint's last answer. It outlives a tie, which would otherwise end as soon as one side is slow to answer.
+    answers: BTreeMap<String, Welcome>,
+    attempt_timeout: Duration,
 }
 
 impl Affinity {
     pub(crate) fn new(config: &ClientConfig) -> Affinity {
         let endpoints = config.endpoints.iter().cloned().collect();
-        Affinity { named: config.cluster, found: config.cluster, endpoints }
+        Affinity {
+            named: config.cluster,
+            found: config.cluster,
+            endpoints,
+            answers: BTreeMap::new(),
+            attempt_timeout: config.attempt_timeout,
+        }
     }
 
     /// The id to send in a handshake. One that was only found is not sent: a copy answers to the id of its
@@ -39,16 +48,22 @@ impl Affinity {
         self.found
     }
 
-    /// Checks that the node at `address` belongs to the cluster. The first call may block for `timeout`.
+    /// Checks that the node at `address` belongs to the cluster. Until the cluster is known, this may block for half
+    /// of `time_left`, which leaves time for the request itself.
     pub(crate) fn admit(
         &mut self,
         address: &str,
         welcome: &Welcome,
-        timeout: Duration,
+        time_left: Duration,
     ) -> Result<(), LinkError> {
         let expected = match self.found {
             Some(cluster) => cluster,
-            None => *self.found.insert(self.find_majority_cluster(address, welcome, timeout)?),
+            None => {
+                // The choice is final, so the others get a whole attempt's time, and not the first attempt's share.
+                let timeout = self.attempt_timeout.min(time_left / 2);
+                let cluster = self.find_majority_cluster(address, welcome, timeout)?;
+                *self.found.insert(cluster)
+            }
         };
         if welcome.cluster != expected {
             return Err(LinkError::WrongCluster { found: welcome.cluster, expected });
@@ -57,24 +72,27 @@ impl Affinity {
     }
 
     fn find_majority_cluster(
-        &self,
+        &mut self,
         address: &str,
         first: &Welcome,
         timeout: Duration,
     ) -> Result<ClusterId, LinkError> {
-        let mut answers = vec![first.clone()];
+        self.answers.insert(address.to_owned(), first.clone());
         let mut others =
             handshake_all(self.endpoints.iter().filter(|endpoint| *endpoint != address), timeout);
-        let has_majority = |answers: &[Welcome]| {
-            let last = answers.last().map(|welcome| welcome.cluster);
-            2 * answers.iter().filter(|welcome| Some(welcome.cluster) == last).count() > self.endpoints.len()
-        };
-        while !has_majority(&answers)
-            && let Some((_, welcome)) = others.next()
+        let mut last = first.cluster;
+        while !self.has_majority(last)
+            && let Some((endpoint, welcome)) = others.next()
         {
-            answers.push(welcome);
+            last = welcome.cluster;
+            self.answers.insert(endpoint, welcome);
         }
-        choose(&answers, &self.endpoints)
+        choose(&self.answers, &self.endpoints)
+    }
+
+    fn has_majority(&self, cluster: ClusterId) -> bool {
+        let count = self.answers.values().filter(|welcome| welcome.cluster == cluster).count();
+        2 * count > self.endpoints.len()
     }
 }
 
@@ -83,7 +101,7 @@ pub(crate) fn without_foreign(mut endpoints: Vec<String>, timeout: Duration) -> 
     let all: BTreeSet<String> = endpoints.iter().cloned().collect();
     if all.len() > 1 {
         let answers: BTreeMap<String, Welcome> = handshake_all(all.iter(), timeout).collect();
-        if let Ok(cluster) = choose(&answers.values().cloned().collect::<Vec<_>>(), &all) {
+        if let Ok(cluster) = choose(&answers, &all) {
             endpoints
                 .retain(|endpoint| answers.get(endpoint).is_none_or(|welcome| welcome.cluster == cluster));
         }
@@ -110,9 +128,9 @@ pub(crate) fn handshake_all<'a>(
 }
 
 /// The cluster with the most answers or, among equals, with the most endpoints among its members.
-fn choose(answers: &[Welcome], endpoints: &BTreeSet<String>) -> Result<ClusterId, LinkError> {
+fn choose(answers: &BTreeMap<String, Welcome>, endpoints: &BTreeSet<String>) -> Result<ClusterId, LinkError> {
     let mut scores: BTreeMap<ClusterId, (usize, usize)> = BTreeMap::new();
-    for welcome in answers {
+    for welcome in answers.values() {
         let listed = welcome.members.iter().filter(|(_, address)| endpoints.contains(address)).count();
         let score = scores.entry(welcome.cluster).or_default();
         *score = (score.0 + 1, score.1.max(listed));

@@ -263,9 +263,8 @@ impl Caller {
         }
         let expect = Expect { cluster: self.affinity.named(), node: destination.node };
         let dialled = Link::dial(&destination.address, expect, timeout).and_then(|(link, welcome)| {
-            // Leave time for the request itself.
             let left = retry.left(Instant::now()).unwrap_or_default();
-            self.affinity.admit(&destination.address, &welcome, timeout.min(left / 2))?;
+            self.affinity.admit(&destination.address, &welcome, left)?;
             match self.router.shards().filter(|&shards| shards != welcome.owners.len()) {
                 None => Ok((link, welcome)),
                 Some(shards) => Err(LinkError::Protocol(format!(

@@ -31,7 +31,7 @@ pub(crate) enum Effect {
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(super) router: Router,
-    deadline: Duration,
+    pub(super) deadline: Duration,
     pub(super) attempt_timeout: Duration,
     /// Connections to one node.
     links_per_node: usize,

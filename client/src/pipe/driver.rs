@@ -22,8 +22,6 @@ use crate::wire::{
 
 /// Timer resolution, equal to the initial backoff.
 const TICK: Duration = Duration::from_millis(5);
-/// The first handshake waits for those of the other endpoints for at most this fraction of an attempt.
-const DISCOVERY_SHARE: u32 = 4;
 /// One read from a socket: some hundred answers.
 const READ_BYTES: usize = 256 << 10;
 /// Maximum connections per node, which accepts 400 in total.
@@ -250,7 +248,7 @@ impl Pipeline {
         let mut handle = |incoming: Incoming<'_>| {
             match incoming {
                 Incoming::Welcome(address, welcome) => {
-                    affinity.admit(address, &welcome, core.attempt_timeout / DISCOVERY_SHARE)?;
+                    affinity.admit(address, &welcome, core.deadline)?;
                     core.on_welcome(now, link, &welcome);
                 }
                 Incoming::Vitals(vitals) => core.on_vitals(now, link, vitals),

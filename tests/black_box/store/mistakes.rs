@@ -3,8 +3,10 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use ordeal_client::wire::ReadLevel;
+use ordeal_client::{Client, ClientConfig};
 
 use super::{TIMEOUT, client, kv, serve, single};
 use crate::damage::{ProcessGuard, run_printed_commands};
@@ -396,4 +398,29 @@ fn a_foreign_or_copied_endpoint_neither_blocks_a_client_nor_gets_its_requests() 
     }
     let tie = format!("{},{}", copy.endpoint(1), three.endpoint(2));
     kv(&tie, &["put", "mine", "2", "--timeout", "1s"]).exits(5);
+}
+
+#[test]
+fn an_endpoint_that_is_slow_or_stops_does_not_break_a_tie_between_clusters() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_first, first) = serve(&mut single(&dir.path().join("first"), "00c0ffee00c0ff01"));
+    let (second_node, second) = serve(&mut single(&dir.path().join("second"), "00c0ffee00c0ff02"));
+    let mut client = Client::new(ClientConfig {
+        deadline: Duration::from_secs(10),
+        attempt_timeout: Duration::from_secs(5),
+        ..ClientConfig::new([first, second])
+    })
+    .unwrap();
+
+    // The pause is longer than the first attempt, which gets 1.5 s.
+    let pid = second_node.0.id();
+    shell(dir.path(), &format!("kill -STOP {pid}"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| shell(dir.path(), &format!("sleep 2; kill -CONT {pid}")));
+        let error = client.put(b"key", b"value").unwrap_err();
+        assert!(error.to_string().contains("different clusters"), "{error}");
+    });
+
+    drop(second_node);
+    assert!(client.put(b"key", b"value").is_err());
 }
