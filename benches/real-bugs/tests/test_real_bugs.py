@@ -217,7 +217,7 @@ def test_rows_and_hunts_name_files_that_exist():
     assert all(re.compile(bug.anomaly) and re.compile(bug.cause) for bug in bugs)
     assert len({bug.name for bug in bugs}) == len(bugs)
     assert Counter(bug.suite for bug in bugs) == {"bugs": 28, "job-queues": 8}
-    assert Counter(bug.suite for bug in bugs if bug.held_out) == {"bugs": 6, "job-queues": 4}
+    assert Counter(bug.suite for bug in bugs if bug.held_out) == {"bugs": 4, "job-queues": 4}
 
 
 def test_each_report_has_its_classification_and_a_check():
