@@ -13,9 +13,8 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from trials import CRASH, VIOLATION
+from trials import CRASH, EVENTS, VIOLATION
 
-EVENTS = "events.jsonl"
 # The file in which a night collects the `--json` of a run.
 SUMMARY = "stdout.txt"
 # Longer lines hold class paths and large values.

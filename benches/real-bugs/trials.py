@@ -28,6 +28,7 @@ CRASH_TEST_SECONDS = 30
 # Enough to recognize a failure. The attempt's directory has the rest.
 LABEL_CHARS_MAX, DETAIL_CHARS_MAX = 80, 300
 LOGS = ["log", "*.log", "calls.txt"]
+EVENTS = "events.jsonl"
 
 
 def without_local_paths(text: str, work: Path) -> str:
@@ -56,6 +57,17 @@ class Failure:
     def logs(self) -> str:
         files = [file for path in self.dirs for name in LOGS for file in path.rglob(name)]
         return "\n".join(file.read_text(errors="replace") for file in files if file.is_file())
+
+    def faults(self) -> str:
+        """Returns a line for each fault of the run, because a server's log does not say why its process ended."""
+        lines = []
+        for file in [path / EVENTS for path in self.dirs if (path / EVENTS).is_file()]:
+            # A run that was killed may lack the end of its last line.
+            for line in file.read_text(errors="replace").split("\n")[:-1]:
+                event = json.loads(line)
+                if event["event"] == "fault_began":
+                    lines.append(f"fault: {event['name']}")
+        return "\n".join(lines)
 
 
 def failures_of_run(file: Path) -> list[Failure]:
@@ -187,7 +199,7 @@ class Trial:
         text = f"{failure.signature}\n{failure.detail}"
         if not self.anomaly or not re.search(self.anomaly, text):
             return False
-        return not self.cause or bool(re.search(self.cause, f"{text}\n{failure.logs()}"))
+        return not self.cause or bool(re.search(self.cause, f"{text}\n{failure.logs()}\n{failure.faults()}"))
 
     def attempt(
         self, work: Path, store: Path, number: int, flags: list[str], has_hit: Callable[[], bool] = lambda: False

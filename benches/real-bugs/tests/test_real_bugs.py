@@ -1,6 +1,7 @@
 """Runs the benchmark's trials with the real binary on a small script, and checks the shipped rows and reports."""
 
 import itertools
+import json
 import re
 import subprocess
 import sys
@@ -41,12 +42,41 @@ def test_another_failure_is_no_hit_and_does_not_end_the_trial(work, patterns):
     assert not result.hit and result.failures and result.seconds >= 2
 
 
-def matches_row(name, signature, logs, directory):
+def matches_row(name, signature, logs, directory, detail=""):
     for number, lines in enumerate(logs, 1):
         (directory / f"n{number}.log").write_text("\n".join([f"--- n{number} starts as pid 1 ---", *lines, ""]))
     [bug] = [bug for bug in manifest.bugs() if bug.name == name]
     trial = Benchmark(Results(directory / "results.json"), 600, [1]).searches(bug)[0]
-    return trial.is_hit(Failure(signature, "", [directory]))
+    return trial.is_hit(Failure(signature, detail, [directory]))
+
+
+@pytest.mark.parametrize(
+    ("outcome", "fault", "is_hit"),
+    [
+        ("was acknowledged", "power failure of n1 n2 n3", True),
+        ("was never acknowledged", "power failure of n1 n2 n3", False),
+        ("was acknowledged", "power failure of n1", False),
+        ("was acknowledged", "kill n1 n2 n3", False),
+    ],
+)
+def test_nats_must_lose_an_acknowledged_message_in_a_run_with_a_shared_power_failure(tmp_path, outcome, fault, is_hit):
+    events = [{"event": "phase"}, {"event": "fault_began", "name": fault}]
+    (tmp_path / "events.jsonl").write_text("".join(f"{json.dumps(event)}\n" for event in events) + '{"event":')
+    assert matches_row("nats-7564", "violation: lost message", [], tmp_path, f"Lost message: 4 {outcome}") == is_hit
+
+
+@pytest.mark.parametrize(
+    ("story", "other_log", "is_hit"),
+    [
+        ("NEWLEADER", "Truncating log to get in sync with the leader", True),
+        ("NEWLEADER UPTODATE NEWLEADER", "Truncating log to get in sync with the leader", True),
+        ("NEWLEADER UPTODATE", "Truncating log to get in sync with the leader", False),
+        ("NEWLEADER", "Getting a diff from the leader", False),
+    ],
+)
+def test_zookeepers_lost_commits_need_a_leader_that_had_not_synchronized(tmp_path, story, other_log, is_hit):
+    leader = [f"Learner received {word} message" for word in story.split()] + ["LEADING - LEADER ELECTION TOOK"]
+    assert matches_row("zookeeper-4643", "violation: lost write", [leader, [other_log]], tmp_path) == is_hit
 
 
 @pytest.mark.parametrize(
