@@ -276,6 +276,40 @@ fn mistakes_in_the_commands_are_refused_before_anything_runs() {
     example.run("system check system.toml --set template=b").exits(13).reports_error("serial_driver_a");
 }
 
+/// After seven seconds of a cut, the connection's next retransmission is more than five seconds away.
+#[test]
+#[ignore = "long"]
+fn the_final_commands_wait_for_a_connection_that_a_partition_has_slowed() {
+    let system = r#"
+name = "stream"
+[commands]
+dir = "test"
+[[role]]
+name = "sink"
+ports = { data = 7000 }
+process = [{ command = ["python3", "{{ here }}/sink.py", "{{ here }}/arrived"] }]
+[[role]]
+name = "source"
+process = [{ command = ["bash", "-c", "until exec 3<>/dev/tcp/sink1/7000; do sleep 0.1; done; while echo >&3; do sleep 0.05; done"] }]
+"#;
+    let sink = "import socket, sys\nwith socket.create_server(('', 7000)) as server:\n  while True:\n    \
+        peer, _ = server.accept()\n    while peer.recv(4096): open(sys.argv[1], 'w').close()";
+    let arrives = "for _ in $(seq $1); do test -e \"${0%/*}/../arrived\" && exit; sleep 0.1; done; false";
+    let scripts = [
+        ("helper_arrives", arrives),
+        ("first_a", "\"${0%/*}/helper_arrives\" 300"),
+        ("parallel_driver_a", "sleep 0.1"),
+        ("eventually_a", "rm \"${0%/*}/../arrived\"; \"${0%/*}/helper_arrives\" 30"),
+    ];
+    let Some(example) = project(&[Need::Program("python3"), Need::Program("bash")], system, &scripts) else {
+        return;
+    };
+    example.write("sink.py", sink);
+    example.write("schedule", "set seed 1\nset time 8s\n0.5 cut n2 > n1 for 7.4\n");
+    example.run("run --system system.toml --schedule schedule").exits(0);
+    assert!(example.read("ordeal-runs/latest/events.jsonl").contains("late heal"));
+}
+
 #[test]
 #[ignore = "long"]
 fn a_command_can_ask_for_a_time_without_faults() {

@@ -13,6 +13,7 @@ use super::session::Session;
 use super::transport::{Sockets, Start, Transport};
 use crate::artifacts::{CommandCounts, Coverage};
 use crate::cluster::{Cluster, NodeState};
+use crate::lab::net::kernel::backoff::longest_backoff;
 use crate::lab::{Choice, Lab};
 use crate::plan::released::has_episodes;
 use crate::plan::{Options, Settings};
@@ -27,6 +28,8 @@ const TICK: Duration = Duration::from_millis(50);
 const SETUP_GRACE: Duration = Duration::from_secs(3);
 /// The wait for restarted nodes to be ready, on top of twice the time of their first start.
 const READY_TIME: Duration = Duration::from_secs(5);
+/// A healthy connection's retransmission timer is below this.
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Nodes that listen on sockets, with commands in place of clients.
@@ -151,7 +154,8 @@ impl Transport for CommandTransport {
     }
 
     /// No probe writes, so only the nodes' own readiness shows that they have recovered.
-    fn await_service(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) {
+    fn await_service(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+        await_retransmissions(cluster, give_up)?;
         let until = Instant::now() + READY_TIME + 2 * cluster.start_time;
         let wait = cluster.waits.begin("the nodes to be ready again");
         for node in cluster.expected_nodes() {
@@ -160,6 +164,7 @@ impl Transport for CommandTransport {
                 std::thread::sleep(TICK);
             }
         }
+        Ok(())
     }
 
     fn cover(&self, session: &Session<'_>, coverage: &mut Coverage) -> anyhow::Result<()> {
@@ -180,6 +185,20 @@ impl Transport for CommandTransport {
         coverage.commands = Some(counts);
         Ok(())
     }
+}
+
+/// Waits until each connection that a fault has left in TCP's backoff has retransmitted. Until then the fault still has an
+/// effect, for which a final command would blame the system. The backoff takes real time at any speed.
+fn await_retransmissions(cluster: &Cluster, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+    let mut backoff = longest_backoff(cluster.lab().as_ref())?;
+    // A connection that backs off again has a peer that does not answer, which is the system's own doing.
+    let until = Instant::now() + backoff;
+    let _wait = cluster.waits.begin("TCP to retransmit what the faults have dropped");
+    while backoff > BACKOFF_MIN && Instant::now() < until && !give_up() {
+        std::thread::sleep(BACKOFF_MIN);
+        backoff = longest_backoff(cluster.lab().as_ref())?;
+    }
+    Ok(())
 }
 
 /// Starts a cluster with `start`, runs one template on it without faults, and returns what was done.

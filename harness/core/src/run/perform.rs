@@ -193,7 +193,7 @@ impl Run<'_> {
             }
             return Ok(());
         }
-        self.transport.await_service(cluster, &supervise_until_over);
+        self.transport.await_service(cluster, &supervise_until_over)?;
         session.phase("final reads")?;
         stats.keys_unread =
             cluster.waits.during("the final reads", || stopped.finish(&supervise_until_over))?;

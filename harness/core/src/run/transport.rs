@@ -28,7 +28,9 @@ pub(crate) trait Transport: Send + Sync {
     fn start_clients(&self, part: Part, start: &Start<'_>) -> anyhow::Result<Box<dyn Clients>>;
 
     /// Waits for anything that the final operations need and that the recovery check has not seen.
-    fn await_service(&self, _cluster: &Cluster, _give_up: &dyn Fn() -> bool) {}
+    fn await_service(&self, _cluster: &Cluster, _give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+        Ok(())
+    }
 
     /// Adds what the clients did to the coverage.
     fn cover(&self, _session: &Session<'_>, _coverage: &mut Coverage) -> anyhow::Result<()> {

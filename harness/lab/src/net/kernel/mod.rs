@@ -5,6 +5,8 @@
 //! prompt heal, `redelivery` makes it resume at once. Impaired links pass through `shaper`.
 
 #[doc(hidden)]
+pub mod backoff;
+#[doc(hidden)]
 pub mod connections;
 pub(crate) mod firewall;
 mod lost_segments;

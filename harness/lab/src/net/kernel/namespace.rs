@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use nix::sched::{CloneFlags, setns, unshare};
@@ -21,6 +21,11 @@ impl Namespace {
             File::open("/proc/thread-self/ns/net").context("open /proc/thread-self/ns/net")
         })??;
         Ok(Namespace { file })
+    }
+
+    /// Opens an existing namespace by its [path](Namespace::path).
+    pub(crate) fn open(path: &Path) -> anyhow::Result<Namespace> {
+        Ok(Namespace { file: File::open(path).context("open a node's network namespace")? })
     }
 
     /// Returns a path by which child processes can open the namespace.
