@@ -5,16 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::Ipv4Addr;
 
 use super::{Cluster, NodeState};
 use crate::lab::Link;
-use crate::lab::net::kernel::node_at;
+use crate::lab::net::kernel::{node_at, sockets};
 use crate::node_id::NodeId;
 use crate::threads::Lock;
-
-/// The state of a listening socket in `/proc/net/tcp`.
-const LISTEN: &str = "0A";
 
 /// The connections that have been seen, each from the node that connects to the one that listens.
 #[derive(Debug, Clone, Default)]
@@ -83,37 +79,27 @@ impl Cluster {
 impl Sockets {
     fn parse(table: &str) -> Sockets {
         let mut sockets = Sockets::default();
-        for line in table.lines() {
-            let [_, local, remote, state, ..] = Vec::from_iter(line.split_whitespace().take(4))[..] else {
-                continue;
-            };
-            let Some(((_, port), (address, peer_port))) = endpoint(local).zip(endpoint(remote)) else {
-                continue;
-            };
-            if state == LISTEN {
-                sockets.listening.insert(port);
-            } else if let Some(peer) = node_at(address) {
-                sockets.connected.push((port, peer, peer_port));
+        for socket in sockets::parse(table) {
+            if socket.is_listening {
+                sockets.listening.insert(socket.local.port());
+            } else if let Some(peer) = node_at(*socket.remote.ip()) {
+                sockets.connected.push((socket.local.port(), peer, socket.remote.port()));
             }
         }
         sockets
     }
 }
 
-/// Parses `ADDRESS:PORT` in hexadecimal. An IPv4 address that is mapped to IPv6 is in the last word.
-fn endpoint(text: &str) -> Option<(Ipv4Addr, u16)> {
-    let (address, port) = text.split_once(':')?;
-    let word = u32::from_str_radix(address.get(address.len().checked_sub(8)?..)?, 16).ok()?;
-    Some((word.to_ne_bytes().into(), u16::from_str_radix(port, 16).ok()?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const LISTEN: &str = "0A";
+
     fn line(port: u16, peer: u8, peer_port: u16, state: &str) -> String {
         let address = u32::from_ne_bytes([10, 77, 0, peer]);
-        format!("0: 00000000:{port:04X} 0000000000000000FFFF0000{address:08X}:{peer_port:04X} {state} 0:0\n")
+        let remote = format!("0000000000000000FFFF0000{address:08X}:{peer_port:04X}");
+        format!("0: 00000000:{port:04X} {remote} {state} 0:0 00:0 0 0 0 7\n")
     }
 
     #[test]

@@ -4,29 +4,14 @@
 //! long after the heal, through no fault of the programs at its ends.
 
 use std::collections::HashSet;
+use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use anyhow::Context;
 
 use super::namespace::Namespace;
+use super::sockets;
 use crate::Lab;
-
-/// The timers for lost data, and for the probes of a closed window.
-const BACKED_OFF_TIMERS: [&str; 2] = ["01", "04"];
-/// The unit of the timers in the kernel's tables.
-const TICK: Duration = Duration::from_millis(10);
-/// The length of an IPv4 address and a port. The table for IPv6 ends a mapped address in the same characters.
-const END_CHARS: usize = "0100007F:1B58".len();
-
-/// A row of `/proc/net/tcp` or `/proc/net/tcp6`.
-struct Socket<'a> {
-    local: &'a str,
-    remote: &'a str,
-    /// Whether a process still has it.
-    is_open: bool,
-    /// The time until it sends again, or zero unless it waits for that.
-    backoff: Duration,
-}
 
 /// Returns the longest time until a node's connection next retransmits. It is zero if the nodes have no networks of
 /// their own.
@@ -48,8 +33,8 @@ pub fn longest_backoff(lab: &dyn Lab) -> anyhow::Result<Duration> {
 }
 
 fn longest_in(tables: &str) -> Duration {
-    let sockets = Vec::from_iter(tables.lines().filter_map(parse));
-    let open: HashSet<(&str, &str)> =
+    let sockets = sockets::parse(tables);
+    let open: HashSet<(SocketAddrV4, SocketAddrV4)> =
         sockets.iter().filter(|it| it.is_open).map(|it| (it.local, it.remote)).collect();
     let mut longest = Duration::ZERO;
     for socket in &sockets {
@@ -59,23 +44,6 @@ fn longest_in(tables: &str) -> Duration {
         }
     }
     longest
-}
-
-/// Returns `None` for a header.
-fn parse(line: &str) -> Option<Socket<'_>> {
-    let fields = Vec::from_iter(line.split_whitespace());
-    let [_, local, remote, _state, _queues, timer, _retransmits, _user, _probes, inode, ..] = fields[..]
-    else {
-        return None;
-    };
-    let (kind, ticks) = timer.split_once(':')?;
-    let ticks = u32::from_str_radix(ticks, 16).ok()?;
-    Some(Socket {
-        local: local.get(local.len().checked_sub(END_CHARS)?..)?,
-        remote: remote.get(remote.len().checked_sub(END_CHARS)?..)?,
-        is_open: inode != "0",
-        backoff: if BACKED_OFF_TIMERS.contains(&kind) { TICK * ticks } else { Duration::ZERO },
-    })
 }
 
 #[cfg(test)]

@@ -19,6 +19,8 @@ mod recorder;
 mod redelivery;
 mod reset;
 mod shaper;
+#[doc(hidden)]
+pub mod sockets;
 pub(crate) mod tool;
 
 use std::collections::{BTreeMap, BTreeSet};
