@@ -291,6 +291,14 @@ fn clients_that_are_silent_before_an_outage_of_a_server_send_during_it() {
 }
 
 #[test]
+fn a_night_keeps_real_time_for_a_system_that_asks_for_it() {
+    let Some(example) = stack(&[]) else { return };
+    example.edit("system.toml", "clients = 3", "clients = 3, speed = 1");
+    let profiles = example.json("nightly --system . --dry-run", 0)["profile"].to_string();
+    assert!(profiles.contains("long-outage") && !profiles.contains("--speed"), "{profiles}");
+}
+
+#[test]
 #[ignore = "long"]
 fn a_night_has_long_outages_and_shows_the_table() {
     let Some(example) = stack(&[]) else { return };

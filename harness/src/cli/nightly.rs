@@ -380,7 +380,11 @@ impl Target {
             }
             Some(name) => {
                 let file = super::system::load(name, &self.set)?;
-                let config = profiles::for_system(&file.summary, file.system.capabilities().fails_over);
+                let mut config = profiles::for_system(&file.summary, file.system.capabilities().fails_over);
+                // A system that asks for speed 1 may not work faster.
+                if file.defaults.options.speed.is_some_and(|speed| !speed.is_fast()) {
+                    config.profiles.retain(|profile| profile.name != profiles::FAST_OUTAGES);
+                }
                 (file.summary.name.clone(), config, Some(file))
             }
         };

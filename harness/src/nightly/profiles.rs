@@ -8,7 +8,9 @@ use super::config::{Config, Profile, flag_name};
 
 /// The profile that runs before all others.
 pub(super) const DEFAULT: &str = "default";
-/// With this argument it draws everything that it can.
+/// The profile of long outages at a higher speed.
+pub(crate) const FAST_OUTAGES: &str = "fast-outages";
+/// With this argument the default profile draws everything that it can.
 pub(super) const VARY_ALL: &str = "--vary=all";
 /// It then takes over the weights of the profiles that it replaces. In a replicated system, where the order of faults
 /// matters most, it gets this weight instead.
@@ -83,7 +85,7 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
     }
     // The heartbeats of a replicated system may be too short for this speed.
     if has_outages && !has_leader {
-        profiles.push(optional("fast-outages", 2.0, &format!("{OUTAGES} --speed=10")));
+        profiles.push(optional(FAST_OUTAGES, 2.0, &format!("{OUTAGES} --speed=10")));
     }
     profiles.push(optional("swarm", 1.0, "--faults=swarm"));
     if system.faults.iter().any(|kind| kind == "pause") {

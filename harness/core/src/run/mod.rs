@@ -211,6 +211,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         states: run.expected_states(),
         is_time_auto: options.auto_time,
         is_required: options.require_coverage == Some(true),
+        keeps_real_time: options.speed.is_some_and(|speed| !speed.is_fast()),
     };
     for fault in &*run.session.events.verified.locked() {
         *run.coverage.locked().faults.entry(fault.kind.name.to_owned()).or_default() += 1;

@@ -180,7 +180,7 @@ impl<'a> Session<'a> {
                 coverage.weak = weaknesses(&coverage, &expected, &concluded);
                 name_unrecognized_error(&mut coverage.weak, &concluded.summary);
                 coverage.hint = few_episodes_hint(&coverage, &expected, &concluded);
-                coverage.suggested_speed = speed_hint(&coverage, &concluded);
+                coverage.suggested_speed = speed_hint(&coverage, &expected, &concluded);
             }
             if expected.is_required && !coverage.weak.is_empty() {
                 problems.push(Problem::new(

@@ -30,6 +30,8 @@ pub struct Expected {
     pub(crate) is_time_auto: bool,
     /// Whether a weak run fails.
     pub(crate) is_required: bool,
+    /// Whether a flag or a file asks for speed 1, as that of a system that does not work faster must.
+    pub(crate) keeps_real_time: bool,
 }
 
 /// The states that a run is weak without.
@@ -86,8 +88,8 @@ pub(crate) fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &
 }
 
 /// Returns a higher speed for a run that passed with few episodes or is weak, if it waited for timers.
-pub(crate) fn speed_hint(coverage: &Coverage, run: &Concluded) -> Option<u32> {
-    if !has_tested_little(coverage, run) || run.summary.run_dir().is_routed() {
+pub(crate) fn speed_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<u32> {
+    if expected.keeps_real_time || !has_tested_little(coverage, run) || run.summary.run_dir().is_routed() {
         return None;
     }
     // A higher speed would leave even more outcomes unknown.
