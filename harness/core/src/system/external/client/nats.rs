@@ -177,6 +177,15 @@ impl Nats {
             owed = count("num_pending")?
                 .saturating_add(count("num_ack_pending")?)
                 .saturating_sub(received.len() as u64);
+            // A consumer counts the messages in its own leader's replica, which may be behind the stream's leader.
+            if owed == 0 {
+                let delivered =
+                    info["delivered"]["stream_seq"].as_u64().context("the reply lacks delivered")?;
+                let last = self.last_sequence(QUEUES, key, deadline)?;
+                if last > delivered && !received.contains_key(&last) {
+                    owed = 1;
+                }
+            }
             if owed > 0 && stored.is_none() {
                 stored = Some(self.scan(QUEUES, key, 0, deadline)?);
             }

@@ -52,6 +52,48 @@ fn a_drain_returns_only_what_the_consumer_delivers() {
     assert!(nats.drain("stuck", Instant::now() + ACK_WAIT).is_err());
 }
 
+/// Answers like a cluster whose stream holds a message at sequence number 5, while the consumer has none pending.
+fn serve_idle_consumer(listener: &TcpListener, delivered: u64) {
+    let mut stream = &listener.accept().unwrap().0;
+    stream.write_all(b"INFO {}\r\n").unwrap();
+    let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+    while let Some(request) = lines.find(|line| line.starts_with("PUB")) {
+        let (inbox, payload) = (request.split(' ').nth(2).unwrap(), lines.next().unwrap());
+        let body = if request.contains("CONSUMER.INFO") {
+            json!({"num_pending": 0, "num_ack_pending": 0, "delivered": {"stream_seq": delivered}})
+        } else if payload.contains(r#""seq":6"#) {
+            json!({"error": {"err_code": MESSAGE_NOT_FOUND}})
+        } else {
+            json!({"message": {"seq": 5, "data": "Nw=="}})
+        };
+        let reply = if request.contains("MSG.NEXT") {
+            let header = "NATS/1.0 404 No Messages\r\n\r\n";
+            format!("HMSG {inbox} 1 {0} {0}\r\n{header}\r\n", header.len())
+        } else {
+            format!("MSG {inbox} 1 {}\r\n{body}\r\n", body.to_string().len())
+        };
+        if stream.write_all(reply.as_bytes()).is_err() {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_consumer_that_is_behind_its_stream_fails_the_drain() {
+    let drain = |delivered, deadline| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| serve_idle_consumer(&listener, delivered));
+            let connection = Connection::to(listener.local_addr().unwrap());
+            Nats { consumers: ["q".to_owned()].into(), ..Nats::new(connection, 1) }.drain("q", deadline)
+        })
+    };
+    let error = drain(4, Instant::now() + Duration::from_secs(5)).unwrap_err();
+    assert_eq!(error.to_string(), "the consumer does not deliver its pending messages");
+    // A consumer that has passed the message will never deliver it, and the checker decides whether it is lost.
+    assert_eq!(drain(5, soon()).unwrap(), json!([]));
+}
+
 #[test]
 fn a_store_error_is_not_the_end_of_a_stream() {
     let absent = json!({"error": {"err_code": MESSAGE_NOT_FOUND}});
