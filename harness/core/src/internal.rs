@@ -70,7 +70,7 @@ expose! {
     crash_test = crash_test;
     diagnosis = report::diagnosis;
     episodes = run::nemesis::episodes;
-    escape = report::escape;
+    escape = escape;
     histories = verdict::histories;
     host = lab::sandbox::host;
     live = report::live;

@@ -18,6 +18,7 @@ pub mod cluster;
 mod compat;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 mod crash_test;
+mod escape;
 pub mod exit;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 mod failure;

@@ -3,7 +3,7 @@
 use std::fmt::{self, Write};
 
 use super::timeline::{Step, StepKind};
-use crate::report::escape::{Escaped, tail};
+use crate::escape::{Escaped, tail};
 
 const LABEL_CHARS_MAX: usize = 36;
 /// Sizes in pixels.

@@ -8,7 +8,7 @@ use super::findings::Finding;
 use super::lanes;
 use super::stored::Timelines;
 use super::summary::Summary;
-use crate::report::escape::Escaped;
+use crate::escape::Escaped;
 use crate::report::page::{GENERATOR, STYLE};
 
 const FINDINGS_MAX: usize = 50;

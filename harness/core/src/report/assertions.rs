@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use ordeal_history::display::moment;
 
-use super::escape::Escaped;
 use super::markup;
 use crate::artifacts::Coverage;
+use crate::escape::Escaped;
 
 const FAILURES_MAX: usize = 50;
 

@@ -2,12 +2,12 @@
 
 use std::fmt::Write;
 
-use super::escape::{Escaped, head};
 use super::markup;
 use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{
     Availability, FaultSpan, FaultUnavailability, Metric, RunDir, SplitMetrics, Unavailability,
 };
+use crate::escape::{Escaped, head};
 use crate::plan::{Kind, seconds};
 
 const FAULTS_MAX: usize = 300;

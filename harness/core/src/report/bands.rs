@@ -2,8 +2,8 @@
 
 use ordeal_history::formats::FaultNote;
 
-use super::escape::head;
 use crate::artifacts::{Coverage, FaultSpan};
+use crate::escape::head;
 
 /// The number of bands that a drawing names individually.
 pub(super) const BANDS_MAX: usize = 2_000;

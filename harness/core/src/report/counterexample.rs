@@ -10,11 +10,11 @@ use serde::Serialize;
 
 use super::bands::Band;
 use super::entry::{Entry, class};
-use super::escape::{Escaped, head};
 use super::markup::{self, SENTENCE_CHARS, cell};
 use super::svg::{Axis, BandRows, WIDTH, open};
 use super::table::{Context, is_logical};
 use crate::artifacts::AnomalyRecord;
+use crate::escape::{Escaped, head};
 use crate::verdict::{Failing, full_stop};
 
 /// A long counterexample is shown by its culprit and its last operations, the same that the timeline pins.

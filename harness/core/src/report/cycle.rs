@@ -5,9 +5,9 @@ use std::fmt::Write;
 use ordeal_history::check::isolation::{Anomaly, Dependency, Participant};
 use ordeal_history::formats::Origins;
 
-use super::escape::{Escaped, head};
 use super::markup::{self, SENTENCE_CHARS, cell};
 use super::svg::{WIDTH, open};
+use crate::escape::{Escaped, head};
 use crate::verdict::full_stop;
 
 /// A longer cycle is drawn in part.

@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use ordeal_history::display::{counted, moment, printable, shell_word};
 
-use super::escape::head;
 use super::markup::{cell, sentence};
 use crate::artifacts::{Diagnosis, Effect, Incident, LogLine, RareLine, RunDir};
+use crate::escape::head;
 use crate::verdict::log_templates;
 
 /// The characters of a log line that are shown.

@@ -4,7 +4,7 @@ use ordeal_history::display::{self, Access, Excerpts, Row, Status, txn};
 use ordeal_history::{Answer, Call, History, OpId, Operation, Outcome, Value};
 
 use super::errors::error_excerpt;
-use super::escape::head;
+use crate::escape::head;
 use crate::verdict::Failing;
 
 /// Describes a call. Long values are shortened to their last `chars_max` characters.

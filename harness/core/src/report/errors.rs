@@ -11,7 +11,7 @@ use ordeal_history::display::{Status, moment};
 use serde::Serialize;
 
 use super::entry::{Entry, is_node};
-use super::escape::ends;
+use crate::escape::ends;
 use crate::mask;
 use crate::text::one_line;
 

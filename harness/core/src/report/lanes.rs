@@ -6,9 +6,9 @@ use std::io::{BufRead, BufReader};
 
 use serde::{Deserialize, Serialize};
 
-use super::escape::head;
 use super::leaders::Leadership;
 use crate::artifacts::{Event, FaultSpan, RunDir, spans};
+use crate::escape::head;
 use crate::node_id::NodeId;
 use crate::plan::FaultKind;
 use crate::plan::NodeNames;

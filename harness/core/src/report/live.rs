@@ -76,7 +76,7 @@ fn read(dir: &RunDir) -> anyhow::Result<(Progress, Value)> {
         is_running,
         phase: phase.unwrap_or_default(),
         faults: faults.iter().filter(|it| it.undone_ns().is_none()).map(|it| it.name.clone()).collect(),
-        log: lines.iter().map(|line| super::escape::head(&line.to_string(), LINE_CHARS)).collect(),
+        log: lines.iter().map(|line| crate::escape::head(&line.to_string(), LINE_CHARS)).collect(),
     };
     let listing = Listing::of_run(dir)?;
     let data = TimelineData {

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use serde::Serialize;
 
-use super::escape::head;
 use super::markup;
 use crate::artifacts::{Diagnosis, LogLine, RunDir};
+use crate::escape::head;
 use crate::plan::NodeNames;
 
 /// The text that a page embeds. A nightly keeps the pages of many runs, so one without a failure has less.

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde::Serialize;
 
-use super::escape::{Escaped, head};
+use crate::escape::{Escaped, head};
 
 /// The length limit of a sentence.
 pub(super) const SENTENCE_CHARS: usize = 1_000;

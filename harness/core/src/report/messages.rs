@@ -6,10 +6,10 @@ use std::fmt::Write;
 
 use serde::Serialize;
 
-use super::escape::head;
 use super::markup::cell;
 use super::table::Interner;
 use crate::artifacts::RunDir;
+use crate::escape::head;
 use crate::lab::net::impairment::{JOURNAL, PacketOutcome, PacketRecord, Window};
 use crate::lab::router::journal::{self, DELIVERED, DUPLICATED, Record};
 use crate::plan::NodeNames;

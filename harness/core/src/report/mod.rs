@@ -22,7 +22,6 @@ pub(crate) mod diagnosis;
 pub(crate) mod entry;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod errors;
-pub(crate) mod escape;
 mod explorer;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod filter;

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use ordeal_history::display::shell_word;
 
-use super::escape::Escaped;
 use crate::artifacts::{RunDir, StoreError};
+use crate::escape::Escaped;
 
 /// Text from a run is escaped, so it never contains these.
 const OPEN: &str = "To repeat it: <code>";

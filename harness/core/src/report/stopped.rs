@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use super::escape::Escaped;
 use crate::artifacts::Stop;
+use crate::escape::Escaped;
 use crate::verdict::SavedFile;
 
 /// Writes the section, if the run was stopped.

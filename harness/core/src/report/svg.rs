@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::bands::{BANDS_MAX, Band};
 use super::entry::Entry;
-use super::escape::{Escaped, head};
+use crate::escape::{Escaped, head};
 
 /// The width of a drawing in its own units. The page scales it.
 pub(super) const WIDTH: f64 = 1100.0;

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::bands::Band;
 use super::entry::Entry;
 use super::errors::{Reasons, error_excerpt};
-use super::escape::{head, tail};
+use crate::escape::{head, tail};
 use crate::plan::NodeNames;
 
 /// Length limits: of a value, and of a name or an error.

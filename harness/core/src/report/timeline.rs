@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use super::bands::{BANDS_MAX, Band};
 use super::counterexample::Counterexample;
 use super::entry::Entry;
-use super::escape::head;
 use super::lanes::NodeLane;
 use super::leaders::Leadership;
 use super::sample::Sample;
 use super::table::{Context, Node, Table};
 use crate::artifacts::{IncidentKind, RunDir};
+use crate::escape::head;
 use crate::plan::NodeNames;
 
 /// The length limit of a value in a counterexample.

@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use crate::report::escape::{Escaped, ends};
+use crate::escape::{Escaped, ends};
 
 /// A longer word is split, so that a difference deep inside it is near the start of a token.
 const TOKEN_CHARS_MAX: usize = 24;

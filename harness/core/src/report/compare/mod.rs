@@ -13,9 +13,9 @@ use serde::Serialize;
 pub use self::side::Side;
 use super::entry::Entry;
 use super::errors::Reasons;
-use super::escape::head;
 use super::listing::Listing;
 use crate::artifacts::{LogLine, Operations, RunDir, RunOutcome};
+use crate::escape::head;
 use crate::verdict::log_templates;
 
 const LINE_CHARS: usize = 400;

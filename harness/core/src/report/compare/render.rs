@@ -7,7 +7,7 @@ use ordeal_history::display::{moment, printable};
 
 use super::difference::MarkedText;
 use super::{Comparison, Latency, Template};
-use crate::report::escape::{ends, head};
+use crate::escape::{ends, head};
 use crate::report::markup::{self, cell};
 use crate::report::page::{END, Heading};
 
@@ -73,7 +73,7 @@ impl Comparison {
             let _ = writeln!(
                 page,
                 "<p><b>{side}</b> <a href=\"{}\">{}</a><br>{}</p>",
-                crate::report::escape::Escaped(address),
+                crate::escape::Escaped(address),
                 cell(name),
                 markup::sentence(&outcome.to_string())
             );
