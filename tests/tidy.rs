@@ -55,7 +55,7 @@ const NODE_MODULES: &[(&str, &[&str])] = &[
 const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/lab/src/seccomp/listener.rs"];
 
 /// Modules that every module may import.
-const SHARED_MODULES: [&str; 6] = ["escape", "node_id", "problem", "text", "threads", "units"];
+const SHARED_MODULES: [&str; 7] = ["escape", "node_id", "problem", "secrets", "text", "threads", "units"];
 /// The modules of `harness` that may name the adapter of the built-in store. Those of `harness/core` cannot.
 const ADAPTER_USERS: [&str; 3] = ["run", "system", "local_cluster"];
 /// The one file below `plan` that may import it. The table of fault kinds defines what a system file's `faults` means.
@@ -87,6 +87,8 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("op", &[]),
     ("text", &[]),
     ("problem", &["exit"]),
+    ("escape", &[]),
+    ("secrets", &["lab"]),
     ("waits", &["latch"]),
     ("terminal", &["exit", "latch", "waits"]),
     ("restart", &["cluster", "lab", "op", "system", "verdict", "workload", "exit", "mask"]),

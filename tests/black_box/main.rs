@@ -38,6 +38,7 @@ mod loss;
 mod maelstrom;
 mod manual_faults;
 mod mapreduce;
+mod masking;
 mod members;
 mod misread;
 mod models;
@@ -136,6 +137,12 @@ impl CommandOutput {
     }
 
     /// Asserts that stderr contains `text`.
+    #[track_caller]
+    fn stdout_has(self, text: &str) -> CommandOutput {
+        assert!(self.stdout.contains(text), "`{}` does not contain `{text}`", self.stdout);
+        self
+    }
+
     #[track_caller]
     fn stderr_has(self, text: &str) -> CommandOutput {
         assert!(self.stderr.contains(text), "`{}` does not contain `{text}`", self.stderr);

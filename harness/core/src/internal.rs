@@ -7,6 +7,7 @@ pub use crate::artifacts::logs::LogFollower;
 pub use crate::artifacts::require::Limit;
 pub use crate::artifacts::result::RunResult;
 pub use crate::failure::Failure;
+pub use crate::lab::directory::copy_tree;
 pub use crate::lab::image::PULL_VARIABLE;
 pub use crate::lab::procfs::{has_signal, status_field};
 pub use crate::lab::sandbox::command::{Launch, this_program};
@@ -44,6 +45,7 @@ pub use crate::run::recovery::known::KNOWN_FAILURES_VARIABLE;
 pub use crate::run::session::Session;
 pub use crate::system::build::hash_files;
 pub use crate::system::external::commands::COMMAND_PREFIXES;
+pub use crate::system::external::secrets::mark_system;
 pub use crate::system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary, UPGRADE_FILE_NAME};
 pub use crate::system::maelstrom::check_executable;
 pub use crate::text::{one_line, printable, quote_tail};
@@ -78,5 +80,6 @@ expose! {
     registry = workload::registry;
     repeat = report::repeat;
     router = lab::router;
+    secrets = secrets;
     spec = run::spec;
 }

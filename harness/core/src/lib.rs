@@ -33,6 +33,8 @@ mod problem;
 pub mod report;
 mod restart;
 pub mod run;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+mod secrets;
 pub mod system;
 mod terminal;
 pub mod verdict;

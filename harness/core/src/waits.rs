@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use crate::latch::Latch;
+use crate::secrets;
 use crate::text::{head, one_line};
 use crate::threads::Lock;
 
@@ -122,7 +123,7 @@ impl Drop for Wait {
 
 fn say(line: &str) {
     // A closed pipe is not an error.
-    let _ = writeln!(std::io::stderr(), "{line}");
+    let _ = writeln!(std::io::stderr(), "{}", secrets::mask(line));
 }
 
 #[cfg(test)]

@@ -134,6 +134,14 @@ fn is_same(one: &Path, other: &Path) -> bool {
     fs::read(one).is_ok_and(|bytes| fs::read(other).is_ok_and(|others| bytes == others))
 }
 
+/// Copies a file or directory with its links, holes, times and attributes, on all of which a disk image may depend.
+pub fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
+    let output =
+        std::process::Command::new("cp").args(["-a", "--"]).args([from, to]).output().context("start cp")?;
+    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim_end());
+    Ok(())
+}
+
 /// Removes whatever is in `dir` and cannot be overwritten by its counterpart in `model`.
 fn remove_extra(dir: &Path, model: &Path) -> io::Result<()> {
     for entry in entries(dir)? {

@@ -5,7 +5,7 @@ const QUOTE: &str = "  | ";
 
 /// Makes a line from another program safe for a terminal: escapes control characters and limits the length.
 pub fn printable(line: &str) -> String {
-    ordeal_history::display::printable(&line.chars().take(400).collect::<String>().replace('\t', "    "))
+    ordeal_history::display::printable(&head(line, 400).replace('\t', "    "))
 }
 
 /// Makes text of any length safe for one line of a terminal.

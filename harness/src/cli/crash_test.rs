@@ -10,6 +10,7 @@ use clap::{Args, FromArgMatches, ValueEnum};
 use ordeal_harness_core::internal::crash_test::{
     self, COMMANDS, Commands, Config, Fault, KeptImage, Program, SETTINGS, Server, StoredTest,
 };
+use ordeal_harness_core::internal::secrets;
 use ordeal_harness_core::internal::spec::{Adapter, Checks, Environment, Layer, Request, TestSpec};
 use ordeal_harness_core::internal::{FILE_NAME, one_line};
 use ordeal_history::check::isolation::ConsistencyModel;
@@ -53,7 +54,7 @@ pub struct CrashTestArgs {
     #[arg(long, value_name = "NAME|FILE")]
     system: Option<String>,
     /// Set a parameter of the system file, or its disk model with disk=strict or disk=ext4; can be repeated
-    #[arg(long, value_name = "KEY=VALUE")]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = secrets::parse_flag)]
     set: Vec<String>,
     /// Test a cluster: a run with kills and power losses, after which all nodes restart on each crash state. The
     /// result is that of `ordeal run`
@@ -62,13 +63,13 @@ pub struct CrashTestArgs {
     ])]
     nodes: Option<u32>,
     /// Shell command that prepares the simulated directory. Its results are durable
-    #[arg(long, value_name = "CMD", requires = "run", help_heading = "Shell commands")]
+    #[arg(long, value_name = "CMD", value_parser = secrets::parse_command, requires = "run", help_heading = "Shell commands")]
     setup: Option<String>,
     /// Shell command to crash, in place of a server. Each line that it prints is an acknowledgement
-    #[arg(long, value_name = "CMD", requires = "check", help_heading = "Shell commands")]
+    #[arg(long, value_name = "CMD", value_parser = secrets::parse_command, requires = "check", help_heading = "Shell commands")]
     run: Option<String>,
     /// Shell command that must succeed after each crash. It reads the acknowledgements on stdin
-    #[arg(long, value_name = "CMD", requires = "checked", help_heading = "Shell commands", conflicts_with_all = [
+    #[arg(long, value_name = "CMD", value_parser = secrets::parse_command, requires = "checked", help_heading = "Shell commands", conflicts_with_all = [
         "system", "skip_first_start", "workload", "operations", "clients", "consistency_models", "node_bin", "node_args",
     ])]
     check: Option<String>,
@@ -119,6 +120,7 @@ pub struct CrashTestArgs {
         long = "node-arg",
         value_name = "ARG",
         allow_hyphen_values = true,
+        value_parser = secrets::parse_flag,
         help_heading = "Built-in store"
     )]
     node_args: Vec<String>,
@@ -288,6 +290,12 @@ impl CrashTestArgs {
                 usage("--set takes only disk=ext4 or disk=strict here\nhint: commands have no parameters")
             })?;
         }
+        commands.mark_secrets();
+        commands
+            .texts()
+            .try_for_each(|text| secrets::require(text))
+            .context("a command")
+            .map_err(input_error)?;
         Ok(Some(commands))
     }
 

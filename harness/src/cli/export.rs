@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use ordeal_harness_core::internal::printable;
+use ordeal_harness_core::internal::secrets;
 use ordeal_history::display::shell_word;
 
 use super::output::print;
@@ -29,9 +30,9 @@ use crate::run::replay::applicable;
 
 The system is started once from a copy of the export, to check that it is complete.
 
-Run `ordeal shrink` or `ordeal replay` first: the export has the shrunk schedule, and the rate at which it failed. Home \
-directories, the values of your environment variables and settings that look like credentials are removed. Read the \
-files before you publish them.
+Run `ordeal shrink` or `ordeal replay` first: the export has the shrunk schedule, and the rate at which it failed. Secrets, \
+private files, home directories and the values of your environment variables are left out, and README.md says what a \
+reader must supply.
 
 Exit codes: 0 written, 3 the run is missing, damaged or did not fail, 2 the directory is not empty, 13 it cannot be \
 written, or the system starts from the original files but not from the export.")]
@@ -94,6 +95,7 @@ fn write_atomically(out: &Path, write: impl FnOnce(&Path) -> anyhow::Result<Writ
         let is_output = error.chain().count() == 1 && error.is::<std::io::Error>();
         Failure { cause: if is_output { Cause::SetUp } else { Cause::BadInput }, error }
     })?;
+    secrets::mask_tree(part.path()).map_err(set_up_error)?;
     publish(part.path(), out).with_context(context).map_err(set_up_error)?;
     notes.iter().for_each(|note| say(&printable(&format!("note: {note}"))));
     let explain = |headline: &str, error: anyhow::Error| {

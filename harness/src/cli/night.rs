@@ -10,6 +10,7 @@ use super::{CommandResult, Failure, input_error, set_up_error};
 use crate::artifacts::{LATEST, Store};
 use crate::nightly::report::Report;
 use crate::nightly::store::{FAILURES, PAGE, is_store};
+use ordeal_harness_core::internal::secrets;
 
 /// Returns the results directory that a name stands for. `latest` stands for a `--store` that is one.
 pub(super) fn find(name: &str, store: &Path) -> Option<PathBuf> {
@@ -39,7 +40,7 @@ pub(super) fn page(dir: &Path, again: bool) -> Result<PathBuf, Failure> {
     let path = dir.join(PAGE);
     if again || !path.exists() {
         let page = Report::read(dir).map_err(input_error)?.html();
-        write_atomically(&path, |part| std::fs::write(part, page).map_err(set_up_error))?;
+        write_atomically(&path, |part| secrets::write(part, page).map_err(set_up_error))?;
     }
     Ok(path)
 }

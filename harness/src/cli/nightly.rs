@@ -6,6 +6,7 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use ordeal_harness_core::internal::episodes::time_for_roles;
+use ordeal_harness_core::internal::secrets;
 use ordeal_harness_core::internal::spec::FileAdapter;
 use ordeal_harness_core::internal::{maelstrom, millis};
 
@@ -123,7 +124,7 @@ struct Target {
     #[arg(long, visible_alias = "compose", value_name = "NAME|FILE")]
     system: Option<String>,
     /// Set a parameter of the system file; can be repeated
-    #[arg(long, value_name = "KEY=VALUE", requires = "system")]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = secrets::parse_flag, requires = "system")]
     set: Vec<String>,
     /// Run only this workload [default: all that the system has; lin-kv for a Maelstrom node]
     #[arg(long, value_name = "NAME")]
@@ -144,7 +145,7 @@ struct Target {
     #[arg(long, value_name = "PATH")]
     node_bin: Option<PathBuf>,
     /// An argument for every node; can be repeated
-    #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
+    #[arg(long, value_name = "ARG", allow_hyphen_values = true, value_parser = secrets::parse_flag)]
     node_arg: Vec<String>,
     /// Also test rolling upgrades from this older version, as for `ordeal run`
     #[arg(long, value_name = "OLD")]
@@ -255,6 +256,7 @@ impl NightlyArgs {
                 .with_context(|| format!("{}\n{CONFIG_HINT}", path.display()))
                 .map_err(input_error)?;
         }
+        settings.mark_secrets();
         settings.config.speed = self.speed.map(Speed::factor).or(settings.config.speed);
         // The built-in store fails over quickly, and a Rust test has its own settings.
         settings.chooses_speed = settings.config.speed.is_none()
@@ -451,7 +453,7 @@ impl Output {
     fn publish(&self, store: &Store, report: &Report) -> CommandResult {
         let mut exit = report.exit();
         if let Err(error) =
-            report.write(store).and(self.with_junit(|path| std::fs::write(path, report.junit())))
+            report.write(store).and(self.with_junit(|path| secrets::write(path, report.junit())))
         {
             say(&format!("error: {}", explain(&error)));
             // A full disk must not hide a finding.

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
+use ordeal_harness_core::internal::secrets;
 use ordeal_history::display::printable;
 use serde::Serialize;
 
@@ -12,7 +13,7 @@ use super::{CommandResult, Failure, set_up_error};
 /// Prints a result and returns `code` as the exit code.
 pub(super) fn print(text: &str, code: u8) -> CommandResult {
     // Keys, values and node names come from files and servers.
-    let text = text.split('\n').map(printable).collect::<Vec<_>>().join("\n");
+    let text = secrets::mask(text).split('\n').map(printable).collect::<Vec<_>>().join("\n");
     let mut stdout = io::stdout().lock();
     let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
     ignore_closed_pipe(written).context("write the result").map_err(set_up_error)?;

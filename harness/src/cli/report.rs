@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 use clap::Args;
+use ordeal_harness_core::internal::secrets;
 use ordeal_harness_core::internal::{file_page, html_around, repeat};
 use ordeal_history::Budget;
 
@@ -112,7 +113,7 @@ fn execute_file(args: &ReportArgs) -> CommandResult {
     }
     let hint = "hint: use -o FILE in an existing, writable directory";
     let write_error = |error| set_up_error(anyhow::anyhow!("{}: {error}\n{hint}", output.display()));
-    write_atomically(&output, |part| std::fs::write(part, page).map_err(write_error))?;
+    write_atomically(&output, |part| secrets::write(part, page).map_err(write_error))?;
     present(args, &output)
 }
 

@@ -5,12 +5,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use ordeal_harness_core::internal::{FILE_NAME, UPGRADE_FILE_NAME};
+use ordeal_harness_core::internal::{FILE_NAME, UPGRADE_FILE_NAME, mark_system, secrets};
 use toml::{Table, Value};
 
 use super::files::{Files, file_name, normalize};
+use super::left_out;
 use super::paths::{self, Layout};
-use super::redact::{Redactor, is_secret_name};
+use super::redact::Redactor;
 use crate::plan::{Options, Script};
 
 /// The directory of the system's files in an export.
@@ -37,7 +38,9 @@ pub(super) struct Bundle {
     pub(super) files: Files,
     /// The programs and values that a reader has to supply.
     pub(super) notes: Vec<String>,
-    /// Whether a credential or a test executable was left out on purpose.
+    /// The files that the reader must supply or complete, each with its place in the export.
+    pub(super) withheld: Vec<(PathBuf, PathBuf)>,
+    /// Whether an executable was left out on purpose.
     pub(super) needs_input: bool,
 }
 
@@ -81,9 +84,18 @@ impl Bundle {
             );
             files.include_named(&normalize(path));
         }
+        files.mark_secrets();
         let notes = std::mem::take(&mut files.notes);
-        let mut bundle =
-            Bundle { schedule: original.clone(), original, table, older, files, notes, needs_input: false };
+        let mut bundle = Bundle {
+            schedule: original.clone(),
+            original,
+            table,
+            older,
+            files,
+            notes,
+            withheld: Vec::new(),
+            needs_input: false,
+        };
         bundle.point_at_copies();
         Ok(bundle)
     }
@@ -116,7 +128,9 @@ impl Bundle {
         for text in self.schedule.script.asked.node_args.iter_mut().chain(&mut self.schedule.options.set) {
             *text = redactor.text(text);
         }
-        fs::write(out.join(name), self.schedule.text())?;
+        secrets::write(out.join(name), self.schedule.text())?;
+        let system_files = [FILE_NAME, UPGRADE_FILE_NAME].map(|name| format!("{DIR}/{name}"));
+        self.notes.extend(left_out::of_settings(out, &[name, &system_files[0], &system_files[1]]));
         write_script(out, command)
     }
 
@@ -139,13 +153,6 @@ impl Bundle {
         if self.table.is_some() {
             options.system = Some(format!("{DIR}/{FILE_NAME}"));
             for table in self.table.iter_mut().chain(&mut self.older) {
-                paths::visit_env(table, &mut |name, text| {
-                    if is_secret_name(name) && !text.contains("{{") {
-                        text.clear();
-                        let note = format!("The value of {name} was removed from {DIR}/{FILE_NAME}.");
-                        removed.extend((!removed.contains(&note)).then_some(note));
-                    }
-                });
                 paths::visit(table, &mut |_, _, text| *text = layout.rewrite(text, "{{ here }}"));
                 table
                     .extend(here.file_name().map(|_| ("here".to_owned(), here.display().to_string().into())));
@@ -185,35 +192,56 @@ impl Bundle {
 
     fn write_files(&mut self, dir: &Path, redactor: &Redactor) -> anyhow::Result<()> {
         let layout = Layout::of(&self.files);
-        let mut write = |name: &Path, bytes: &[u8], mode: u32| {
-            let (text, to) = (String::from_utf8_lossy(bytes), dir.join(name));
-            let (redacted, is_text) = (redactor.text(&text), str::from_utf8(bytes).is_ok());
-            let has_credential = redactor.has_credential(&text);
-            let remark = match (is_text, has_credential) {
-                (true, _) => "was changed, because it has private paths or values",
-                (false, true) => "is not included, because it contains a credential",
-                (false, false) => "is a binary file, so private paths or values remain in it",
-            };
-            self.needs_input |= has_credential;
-            self.notes.extend((redacted != text).then(|| format!("{DIR}/{} {remark}.", name.display())));
-            if has_credential && !is_text {
-                return Ok(());
-            }
-            fs::create_dir_all(to.parent().unwrap_or(dir))?;
-            fs::write(&to, if is_text { redacted.as_bytes() } else { bytes })?;
-            fs::set_permissions(&to, PermissionsExt::from_mode(mode & 0o777))
-        };
-        // The original system file has the credentials.
+        // The original system file has the secrets.
         for from in self.files.copied.iter().filter(|path| !path.ends_with(FILE_NAME)) {
             let bytes = fs::read(from).with_context(|| from.display().to_string())?;
-            write(&layout.place(from), &bytes, from.metadata()?.permissions().mode())?;
+            let to = dir.join(layout.place(from));
+            let shown = Path::new(DIR).join(layout.place(from));
+            fs::create_dir_all(to.parent().unwrap_or(dir))?;
+            if left_out::is_withheld(from, &bytes) {
+                self.notes.push(left_out::of_file(&shown));
+                self.withheld.push((from.clone(), shown));
+                continue;
+            }
+            let copy = redacted(&bytes, &shown, redactor, &mut self.notes);
+            if let Some(note) = left_out::of_copy(&shown, &copy) {
+                self.notes.push(note);
+                self.withheld.push((from.clone(), shown));
+            }
+            fs::write(&to, copy)?;
+            fs::set_permissions(
+                &to,
+                PermissionsExt::from_mode(from.metadata()?.permissions().mode() & 0o777),
+            )?;
         }
         for (table, name) in self.table.iter().chain(&self.older).zip([FILE_NAME, UPGRADE_FILE_NAME]) {
             fs::create_dir_all(dir.join(layout.place(&self.files.here)))?;
-            write(Path::new(name), table.to_string().as_bytes(), 0o644)?;
+            let mut table = table.clone();
+            secrets::mask_table(&mut table);
+            let shown = Path::new(DIR).join(name);
+            fs::write(
+                dir.join(name),
+                redacted(table.to_string().as_bytes(), &shown, redactor, &mut self.notes),
+            )?;
         }
         Ok(())
     }
+}
+
+/// Returns a file without its secrets, and if it is text, without private paths and values. It notes the latter.
+fn redacted(bytes: &[u8], shown: &Path, redactor: &Redactor, notes: &mut Vec<String>) -> Vec<u8> {
+    let text = String::from_utf8_lossy(bytes);
+    let text = secrets::mask(&text);
+    let redacted = redactor.text(&text);
+    let is_text = str::from_utf8(bytes).is_ok();
+    if redacted != text {
+        let remark = match is_text {
+            true => "was changed, because it has private paths or values",
+            false => "is a binary file, so private paths or values remain in it",
+        };
+        notes.push(format!("{} {remark}.", shown.display()));
+    }
+    if is_text { redacted.into_bytes() } else { bytes.to_vec() }
 }
 
 /// Writes the script that runs `command` in an export.
@@ -226,13 +254,16 @@ pub(super) fn write_script(out: &Path, command: &str) -> anyhow::Result<()> {
     Ok(fs::set_permissions(out.join(REPRODUCE), PermissionsExt::from_mode(0o755))?)
 }
 
-/// Returns a stored system file, and the base of its relative paths.
+/// Marks the secrets of a stored system file. Returns it, and the base of its relative paths.
 fn read_system_file(path: &Path) -> anyhow::Result<(Table, PathBuf)> {
     let mut table: Table = fs::read_to_string(path)?.parse()?;
+    secrets::restore_table(&mut table);
     // The parameters have the values that were drawn.
     table.remove("vary");
     table.remove("vary_fast");
     let here = table.remove("here");
     let here = here.as_ref().map_or(Some("."), Value::as_str).context("`here` is not a path")?;
-    Ok((table, path.with_file_name("").join(here)))
+    let here = path.with_file_name("").join(here);
+    mark_system(&table, &here);
+    Ok((table, here))
 }

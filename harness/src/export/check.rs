@@ -1,11 +1,13 @@
 //! Tries a copy of an export in another directory, as its reader would.
 
 use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 use std::{env, fs};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
+use ordeal_harness_core::internal::copy_tree;
 use tempfile::TempDir;
 
 use super::bundle::{Bundle, Schedule};
@@ -34,13 +36,23 @@ pub(super) struct Trial {
 
 impl Trial {
     pub(super) fn of(export: &Path, bundle: &Bundle) -> anyhow::Result<Trial> {
-        Trial::new(export, bundle.files.programs.iter().filter_map(|path| path.parent().map(Path::to_owned)))
+        let installed = bundle.files.programs.iter().filter_map(|path| path.parent().map(Path::to_owned));
+        Trial::new(export, installed, &bundle.withheld)
     }
 
-    /// `installed` are directories with programs that are not on the `PATH`.
-    pub(super) fn new(export: &Path, installed: impl IntoIterator<Item = PathBuf>) -> anyhow::Result<Trial> {
+    /// `installed` are directories with programs that are not on the `PATH`. `withheld` are the files that
+    /// the reader must supply or complete, each with its place.
+    pub(super) fn new(
+        export: &Path,
+        installed: impl IntoIterator<Item = PathBuf>,
+        withheld: &[(PathBuf, PathBuf)],
+    ) -> anyhow::Result<Trial> {
         let (dir, installed) = (tempfile::tempdir()?, installed.into_iter());
         copy_tree(&export.join("."), dir.path())?;
+        fs::set_permissions(&dir, PermissionsExt::from_mode(0o700))?;
+        for (original, place) in withheld {
+            fs::copy(original, dir.path().join(place)).with_context(|| original.display().to_string())?;
+        }
         let search_path =
             env::join_paths(installed.chain(env::split_paths(&env::var_os("PATH").unwrap_or_default())))?;
         Ok(Trial { dir, search_path })
@@ -87,11 +99,4 @@ impl Trial {
         let lines = reason.lines().filter(|line| !(line.starts_with("hint: ") && line.contains("runs/")));
         Err(anyhow!(Vec::from_iter(lines).join("\n")))
     }
-}
-
-/// Copies a directory with its links, holes, times and attributes, on all of which a disk image may depend.
-pub(super) fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let output = Command::new("cp").args(["-a", "--"]).args([from, to]).output().context("start cp")?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim_end());
-    Ok(())
 }

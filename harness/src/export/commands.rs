@@ -1,19 +1,20 @@
 //! Exports a finding of a crash test of shell commands, with the files that the commands name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
-use ordeal_harness_core::internal::crash_test::Commands;
+use ordeal_harness_core::internal::crash_test::{COMMANDS, Commands, IMAGE_PARTS};
+use ordeal_harness_core::internal::{copy_tree, secrets};
 use regex_lite::Regex;
 
 use super::bundle::{REPRODUCE, write_script};
-use super::check::{SetUp, Trial, copy_tree};
+use super::check::{SetUp, Trial};
 use super::crash::{COMMAND, Finding, STATE, TestResult, read, recording_log};
 use super::files::{file_name, normalize};
 use super::redact::{Redactor, is_system_path};
-use super::{Written, copy_lines, markdown};
+use super::{Written, copy_lines, left_out, markdown};
 
 /// The directory of the commands' files in an export.
 const FILES: &str = "files";
@@ -28,6 +29,7 @@ pub(super) fn write(
     finding: Option<Finding>,
 ) -> anyhow::Result<Written> {
     let mut commands = Commands::read(dir)?;
+    commands.mark_secrets();
     let (here, mut files) = (std::mem::replace(&mut commands.here, FILES.into()), BTreeMap::new());
     let mut aliases = vec![(here.clone(), "."), (dir.parent().unwrap_or(dir).to_owned(), "test")];
     aliases.extend(std::env::current_exe().map(|path| (path, "ordeal")));
@@ -35,14 +37,15 @@ pub(super) fn write(
     for text in [&mut commands.run, &mut commands.check].into_iter().chain(&mut commands.setup) {
         let rewritten = point_at_copies(text, &here, &mut files)?;
         files.keys().for_each(|name| redactor.keep(name));
-        *text = redactor.log_line(&rewritten);
+        *text = redactor.text(&secrets::mask_setting(&rewritten));
     }
     for path in included {
         ensure!(path.exists(), "--include {}: no such file", path.display());
         files.insert(place(&normalize(path), &here), normalize(path));
     }
     let mut notes = vec![
-        "disk/ and no-crash/ have the commands' files, from which nothing private was removed.".to_owned(),
+        "disk/ and no-crash/ have the commands' files, from which only known secrets were removed."
+            .to_owned(),
     ];
     for (name, path) in &files {
         let copy = out.join(FILES).join(name);
@@ -50,18 +53,21 @@ pub(super) fn write(
         if !copy.exists() {
             copy_tree(&path.canonicalize().with_context(|| path.display().to_string())?, &copy)?;
         }
-        notes.push(format!("{FILES}/{} is an unchanged copy.", name.display()));
     }
+    let withheld = remove_secrets(out, &files, &mut notes)?;
     commands.save(out)?;
+    notes.extend(left_out::of_settings(out, &[COMMANDS]));
     write_script(out, COMMAND)?;
     // The check must read exactly the lines that it has failed on.
-    for name in ["disk", "no-crash", "acknowledged.txt"] {
+    for name in IMAGE_PARTS {
         copy_tree(&dir.join(name), &out.join(name))?;
+        secrets::mask_image(&out.join(name))?;
     }
+    notes.extend(left_out::of_images(out, &IMAGE_PARTS));
     for name in [STATE, "calls.txt", "check.log"].into_iter().chain(recording_log(dir)) {
         copy_lines(&dir.join(name), &out.join(name), |line| redactor.log_line(line))?;
     }
-    let output = Trial::new(out, [])?.run("crash-test", &["--recheck", "."])?;
+    let output = Trial::new(out, [], &withheld)?.run("crash-test", &["--recheck", "."])?;
     let (set_up, outcome) = match serde_json::from_slice::<TestResult>(&output.stdout) {
         Ok(result) if !result.findings.is_empty() => (
             SetUp::Works,
@@ -80,6 +86,44 @@ pub(super) fn write(
     let finding = finding.map_or_else(|| read(&dir.join(STATE)), Ok)?;
     fs::write(out.join("README.md"), report(&commands, &finding, &outcome, &notes, &redactor))?;
     Ok(Written { notes, set_up })
+}
+
+/// Deletes the copies that are private or have a secret, and notes what became of each of the `files`. Returns the
+/// originals of those, each with its place in the export.
+fn remove_secrets(
+    out: &Path,
+    files: &BTreeMap<PathBuf, PathBuf>,
+    notes: &mut Vec<String>,
+) -> anyhow::Result<Vec<(PathBuf, PathBuf)>> {
+    let mut copies = Vec::new();
+    for (name, original) in files {
+        let top = out.join(FILES).join(name);
+        for copy in secrets::files_in(&top) {
+            let original = PathBuf::from_iter(original.iter().chain(copy.strip_prefix(&top)?));
+            secrets::mark(|marks| marks.file(&original));
+            copies.push((name, original, copy));
+        }
+    }
+    let mut unchanged = BTreeSet::from_iter(files.keys());
+    let mut withheld = Vec::new();
+    for (name, original, copy) in copies {
+        let place = copy.strip_prefix(out)?.to_owned();
+        // Two of the `files` may hold the same copy.
+        let Ok(contents) = fs::read(&copy) else { continue };
+        if left_out::is_withheld(&original, &contents) {
+            fs::remove_file(&copy)?;
+            notes.push(left_out::of_file(&place));
+        } else if let Some(note) = left_out::of_copy(&place, &secrets::mask_bytes(&contents)) {
+            secrets::mask_tree(&copy)?;
+            notes.push(note);
+        } else {
+            continue;
+        }
+        unchanged.remove(name);
+        withheld.push((original, place));
+    }
+    notes.extend(unchanged.iter().map(|name| format!("{FILES}/{} is an unchanged copy.", name.display())));
+    Ok(withheld)
 }
 
 /// Rewrites the paths of the user's files in a command, and notes each file under the name of its copy.

@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use ordeal_harness_core::internal::crash_test::{COMMANDS, CRASH_TESTS, Needs, RECORDING_LOG, SETTINGS};
+use ordeal_harness_core::internal::{copy_tree, secrets};
 use regex_lite::Regex;
 use serde::Deserialize;
 
 use super::bundle::{Bundle, Schedule};
-use super::check::{SetUp, Trial, copy_tree};
+use super::check::{SetUp, Trial};
 use super::files::file_name;
 use super::redact::Redactor;
-use super::{Written, commands, copy_lines, markdown};
+use super::{Written, commands, copy_lines, left_out, markdown};
 
 pub(super) const COMMAND: &str = "ordeal crash-test --recheck .";
 pub(super) const STATE: &str = "state.json";
@@ -85,13 +86,17 @@ impl CrashExport {
         let state: Finding = read(&self.dir.join(STATE))?;
         bundle.write(out, SETTINGS, COMMAND, &redactor)?;
         self.copy_disk(out, &bundle)?;
+        secrets::mask_image(&out.join(DISK))?;
+        bundle.notes.extend(left_out::of_images(out, &[DISK]));
         for name in [STATE, "history.jsonl"] {
             copy_lines(&self.dir.join(name), &out.join(name), |line| redactor.history_line(line))?;
         }
         for name in ["calls.txt", "server.log"].into_iter().chain(recording_log(&self.dir)) {
             copy_lines(&self.dir.join(name), &out.join(name), |line| redactor.log_line(line))?;
         }
-        bundle.notes.push(format!("{DISK}/ has the server's files, from which nothing private was removed."));
+        bundle
+            .notes
+            .push(format!("{DISK}/ has the server's files, from which only known secrets were removed."));
 
         let trial = Trial::of(out, &bundle)?;
         let set_up = trial.set_up(&bundle);

@@ -11,8 +11,8 @@ use std::sync::LazyLock;
 
 use regex_lite::Regex;
 
-use super::redact::{is_secret_name, is_system_path};
-use ordeal_harness_core::internal::is_glob_match;
+use super::redact::is_system_path;
+use ordeal_harness_core::internal::{is_glob_match, secrets};
 
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 1_000;
@@ -20,8 +20,6 @@ const NOTES_MAX: usize = 20;
 const TOO_LARGE: &str = "exceeds the size limit";
 /// The directories that are searched for the names in one text.
 const SEARCHED_DIRS_MAX: usize = 100;
-/// Scripts import each other by their names without these endings.
-const SCRIPT_ENDINGS: [&str; 10] = ["py", "sh", "js", "mjs", "cjs", "ts", "rb", "lua", "pl", "tcl"];
 /// An import of a directory loads these.
 const PACKAGE_FILES: [&str; 5] = ["__init__.py", "__main__.py", "index.js", "package.json", "init.lua"];
 
@@ -135,7 +133,7 @@ impl Files {
             }
             for name in entries(&current) {
                 let (path, is_named) = (current.join(&name), names.contains(&*name));
-                let script = name.rsplit_once('.').filter(|(_, ending)| SCRIPT_ENDINGS.contains(ending));
+                let script = name.rsplit_once('.').filter(|_| secrets::is_script(&path));
                 if path.is_dir() {
                     dirs.extend((is_named || modules.contains(&*name)).then_some(path));
                 } else if (is_named && (name.contains('.') || is_executable(&path)))
@@ -156,6 +154,17 @@ impl Files {
         let paths =
             entries(dir).into_iter().filter(|name| names.contains(&**name)).map(|name| dir.join(name));
         paths.filter(|path| is_executable(path)).for_each(|path| self.add(&path));
+    }
+
+    /// Marks the secrets in the files, some of which a run has not looked at.
+    pub(super) fn mark_secrets(&self) {
+        // The credentials in a library are examples.
+        let is_library = |path: &Path| !path.starts_with(&self.here) && secrets::is_script(path);
+        secrets::mark(|marks| {
+            for path in self.copied.iter().filter(|path| !is_library(path)) {
+                marks.file(path);
+            }
+        });
     }
 
     fn note(&mut self, note: String) {
@@ -180,11 +189,10 @@ impl Files {
         })
     }
 
-    /// Whether a path outside the system's directory is hidden, or named like a credential.
+    /// Whether a path outside the system's directory is hidden or private.
     fn may_be_private(&self, path: &Path) -> bool {
-        let name = file_name(path);
         let mut parts = path.ancestors().take_while(|dir| !self.here.starts_with(dir));
-        let is_key = is_secret_name(&name) || name.ends_with(".key") || name.ends_with(".pem");
+        let is_key = secrets::is_private(path);
         !path.starts_with(&self.here) && (is_key || parts.any(|part| file_name(part).starts_with('.')))
     }
 }

@@ -1,13 +1,15 @@
 //! Writes a failure as a directory for the maintainers of the tested system.
 //!
 //! `run` and `crash` export the two kinds of failure. Each writes a `bundle`, for which `files` and `paths` find and
-//! relocate what the system needs, and has `check` start it elsewhere. All text passes through `redact`.
+//! relocate what the system needs, and has `check` start it elsewhere. All text passes through `redact`,
+//! and `left_out` lists the secrets that the reader must supply.
 
 mod bundle;
 mod check;
 mod commands;
 mod crash;
 mod files;
+mod left_out;
 mod markdown;
 mod paths;
 mod redact;

@@ -174,28 +174,6 @@ pub(super) fn visit(table: &mut Table, action: &mut dyn FnMut(&str, &str, &mut S
     top(table, false, action);
 }
 
-/// Calls `action` with the name and the value of each environment variable, and the path and the text of each inline file.
-pub(super) fn visit_env(table: &mut Table, action: &mut dyn FnMut(&str, &mut String)) {
-    for (key, value) in table.iter_mut() {
-        let tables = match value {
-            Value::Array(values) => values.iter_mut().filter_map(Value::as_table_mut).collect(),
-            value => Vec::from_iter(value.as_table_mut()),
-        };
-        for inner in tables {
-            for (path, file) in inner.iter_mut().filter(|_| key == "inline_files") {
-                if let Some(Value::String(text)) = file.get_mut("text") {
-                    action(path, text);
-                }
-            }
-            let texts = inner.iter_mut().filter_map(|(name, it)| {
-                if let Value::String(text) = it { Some((name, text)) } else { None }
-            });
-            texts.filter(|_| key == "env").for_each(|(name, text)| action(name, text));
-            visit_env(inner, action);
-        }
-    }
-}
-
 fn collect_marked(files: &mut Files, text: &str, is_search_path: bool) {
     let whole = files.resolve(text.replace(HERE, "."));
     if whole.is_file() {

@@ -1,4 +1,6 @@
-//! Removes home directories, the values of environment variables and credentials from exported text.
+//! Removes home directories and the values of environment variables from exported text.
+//!
+//! These are private, but no secrets. Those are masked first, so that their placeholders are what a reader sees.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -7,13 +9,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use ordeal_harness_core::internal::escape::Escaped;
+use ordeal_harness_core::internal::secrets;
 
-/// Parts of the names under which credentials are kept.
-const SECRET_WORDS: [&str; 8] =
-    ["secret", "token", "password", "passwd", "credential", "apikey", "_key", "auth"];
 /// A shorter value of a variable is probably a common word or a number.
 const VALUE_CHARS_MIN: usize = 12;
-const SECRET_CHARS_MIN: usize = 6;
 /// Paths that are the same on other machines.
 const SYSTEM_DIRS: [&str; 11] =
     ["/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc", "/opt", "/dev", "/proc", "/sys", "/run"];
@@ -25,8 +24,7 @@ const REMOVED: &str = "REMOVED";
 /// The texts to replace, the longest first.
 pub(super) struct Redactor {
     paths: Vec<(String, String)>,
-    /// Each value, and whether it is a credential.
-    values: Vec<(String, bool)>,
+    values: Vec<String>,
     /// The relative paths of the export's own files and directories. Text that refers to them must keep working.
     own_paths: BTreeSet<String>,
 }
@@ -46,14 +44,12 @@ impl Redactor {
         for (name, value) in
             environment.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
         {
-            let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
             let is_shared = is_system_path(Path::new(&value)) && !value.contains(':');
-            let chars_min = if is_secret_name(&name) { SECRET_CHARS_MIN } else { VALUE_CHARS_MIN };
             if name == "HOME" && is_specific(Path::new(&value)) {
                 paths.push((value.trim_end_matches('/').to_owned(), "~".to_owned()));
             } else if name == "PWD" && is_specific(Path::new(&value)) && !is_shared {
                 working_dirs.push((value, ".".to_owned()));
-            } else if value.chars().count() >= chars_min
+            } else if value.chars().count() >= VALUE_CHARS_MIN
                 && !is_shared
                 && !SHELL_VARIABLES.contains(&name.as_str())
             {
@@ -61,16 +57,16 @@ impl Redactor {
                 let json = serde_json::Value::from(value.as_str()).to_string().replace('<', "\\u003c");
                 let mut forms = vec![Escaped(&value).to_string(), json[1..json.len() - 1].to_owned(), value];
                 forms.dedup();
-                values.extend(forms.into_iter().map(|form| (form, is_secret_name(&name))));
+                values.extend(forms);
             }
         }
         // A directory that already has a name keeps it.
         working_dirs.retain(|(dir, _)| paths.iter().all(|(path, _)| path != dir));
         paths.append(&mut working_dirs);
         paths.sort_by_key(|(path, _)| Reverse(path.len()));
-        values.sort_by_key(|(value, _)| Reverse(value.len()));
+        values.sort_by_key(|value| Reverse(value.len()));
         // A directory of the run keeps its name, even if a variable such as PWD holds a part of it.
-        values.retain(|(value, _)| paths.iter().all(|(path, _)| path != value));
+        values.retain(|value| paths.iter().all(|(path, _)| path != value));
         Redactor { paths, values, own_paths: BTreeSet::new() }
     }
 
@@ -86,9 +82,8 @@ impl Redactor {
         let replace_path = |text: String, (path, name): &(String, String)| {
             self.replace_paths(text, path, |_| Some((0, name)))
         };
-        let text = aliases.into_iter().fold(text.to_owned(), replace_path);
-        let text = self.values.iter().fold(text, |text, (value, is_credential)| match text.contains(value) {
-            true if *is_credential => text.replace(value, REMOVED),
+        let text = aliases.into_iter().fold(secrets::mask(text).into_owned(), replace_path);
+        let text = self.values.iter().fold(text, |text, value| match text.contains(value) {
             true => self.remove_value(&text, value),
             false => text,
         });
@@ -99,38 +94,14 @@ impl Redactor {
         })
     }
 
-    /// Whether a text has the value of a variable that is named like a credential.
-    pub(super) fn has_credential(&self, text: &str) -> bool {
-        self.values.iter().any(|(value, is_credential)| *is_credential && text.contains(value))
-    }
-
-    /// Also removes the value of any `NAME=VALUE` or `NAME: VALUE` whose name suggests a credential.
+    /// Also removes what the line presents as a credential.
     pub(super) fn log_line(&self, line: &str) -> String {
-        let (line, mut kept, mut from) = (self.text(line), String::new(), 0);
-        for (at, _) in line.match_indices(['=', ':']) {
-            let Some(before) = line.get(from..at) else { continue };
-            let unquoted = before.trim_end_matches(['"', '\'', ' ']);
-            let name = unquoted.rsplit(|letter| !is_name_char(letter)).next().unwrap_or_default();
-            let rest = line[at + 1..].trim_start_matches(['"', '\'', ' ']);
-            let value = rest.split(['"', '\'', ' ', ',', ';']).next().unwrap_or_default();
-            // A number is more likely a fencing token or a setting.
-            let is_secret =
-                value.len() >= SECRET_CHARS_MIN && value.parse::<u64>().is_err() && !value.starts_with('$');
-            if is_secret && is_secret_name(name) {
-                kept.extend([&line[from..line.len() - rest.len()], REMOVED]);
-                from = line.len() - rest.len() + value.len();
-            }
-        }
-        kept + &line[from..]
+        self.text(&secrets::mask_log_line(line))
     }
 
     /// Like [`Redactor::text`]. A line that changes loses the checksum at its end.
     pub(super) fn history_line(&self, line: &str) -> String {
-        let redacted = self.text(line);
-        match redacted.rsplit_once(",\"crc\":").filter(|_| redacted != line) {
-            Some((fields, _)) => format!("{fields}}}"),
-            None => redacted,
-        }
+        secrets::change_history_line(line, |line| self.text(line))
     }
 
     /// Like [`Redactor::text`], but leaves the page's own scripts as they are.
@@ -202,12 +173,6 @@ impl Redactor {
     }
 }
 
-/// Returns whether the name of a variable or a setting suggests a credential.
-pub(super) fn is_secret_name(name: &str) -> bool {
-    let name = name.to_lowercase().replace('-', "_");
-    SECRET_WORDS.iter().any(|word| name.contains(word))
-}
-
 /// Returns whether a path belongs to the operating system or its packages.
 pub(super) fn is_system_path(path: &Path) -> bool {
     SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir))
@@ -234,7 +199,7 @@ mod tests {
             ("HOME", "/root"),
             ("PWD", "/root/work/project"),
             ("SHELL", "/usr/bin/bash"),
-            ("API_TOKEN", "a<b\"cde"),
+            ("TEAM", "a<b\"cde and more"),
             ("COMPANY", "an internal name"),
             ("LEVEL", "info"),
             ("_", "/root/work/projects"),
@@ -249,7 +214,10 @@ mod tests {
             ("/root/.cargo:/home/ann.b/bin /rootfs /home/", "~/.cargo:~/bin /rootfs /home/"),
             ("/root/work/project/a /root/work/projects", "./a ~/work/projects"),
             ("info /usr/bin/bash an internal name", "info /usr/bin/bash REMOVED"),
-            ("a<b\"cde a&lt;b&quot;cde a\\u003cb\\\"cde", "REMOVED REMOVED REMOVED"),
+            (
+                "a<b\"cde and more a&lt;b&quot;cde and more a\\u003cb\\\"cde and more",
+                "REMOVED REMOVED REMOVED",
+            ),
             (
                 "DB_PASSWORD=hunter22 {\"api_key\": \"é=x:yyyy\"} token=1234567",
                 "DB_PASSWORD=REMOVED {\"api_key\": \"REMOVED\"} token=1234567",
@@ -266,13 +234,10 @@ mod tests {
             ("PYTHONPATH", "/var/tmp/far/library"),
             ("BASE", "/var/tmp/far/"),
             ("PROJECT", "order-service"),
-            ("API_TOKEN", "abcdef"),
         ];
         let environment = environment.into_iter().map(|(name, value)| (name.into(), value.into()));
         let mut redactor = Redactor::new(&[], environment);
-        for path in
-            ["external/var/tmp/far/library/a.py", "order-service/root/b.py", "home/views.py", "abcdef"]
-        {
+        for path in ["external/var/tmp/far/library/a.py", "order-service/root/b.py", "home/views.py"] {
             redactor.keep(Path::new(path));
         }
         for own in [
@@ -283,6 +248,5 @@ mod tests {
             assert_eq!(redactor.text(own), own);
         }
         assert_eq!(redactor.text("/var/tmp/far/library /home/views.py /root/b.py"), "REMOVED ~ ~/b.py");
-        assert_eq!(redactor.text("abcdef"), "REMOVED");
     }
 }

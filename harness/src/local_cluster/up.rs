@@ -316,7 +316,7 @@ fn save_system(system: &ExternalSystem, args: &UpArgs, nodes: &[NodeId]) -> anyh
             say(&format!("warning: {warning}"));
         }
     }
-    system.save(&args.dir)
+    system.save_private(&args.dir)
 }
 
 fn options(node_bin: Option<PathBuf>, manifest: &ClusterManifest) -> anyhow::Result<OrdealOptions> {

@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, bail, ensure};
 use ordeal_harness_core::internal::millis;
+use ordeal_harness_core::internal::secrets;
 use serde::{Deserialize, Serialize};
 
 use super::shard::Shard;
@@ -126,6 +127,34 @@ pub(crate) struct Settings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Time(pub(crate) u64);
+
+impl Settings {
+    /// Marks the secrets among the arguments of the night's runs.
+    pub(crate) fn mark_secrets(&self) {
+        let node_args = self.target.iter().filter_map(|arg| arg.strip_prefix("--node-arg="));
+        secrets::mark(|marks| {
+            marks.arguments(&self.target);
+            marks.arguments(&Vec::from_iter(node_args));
+            marks.arguments(self.config.canary());
+            for profile in &self.config.profiles {
+                marks.arguments(&profile.args);
+            }
+            if let Some(older) = &self.upgrade_from {
+                marks.argument(older);
+            }
+        });
+    }
+
+    /// Brings back the secrets that a stored night lacks.
+    pub(super) fn restore_secrets(&mut self) {
+        let Config { canary, profiles, .. } = &mut self.config;
+        let lists =
+            profiles.iter_mut().map(|profile| &mut profile.args).chain(canary).chain([&mut self.target]);
+        for arg in lists.flatten().chain(&mut self.upgrade_from) {
+            *arg = secrets::restore(arg).into_owned();
+        }
+    }
+}
 
 impl Config {
     pub(crate) fn read(path: &Path) -> anyhow::Result<Config> {

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use ordeal_harness_core::internal::crash_test::StoredTest;
 use ordeal_harness_core::internal::repeat;
+use ordeal_harness_core::internal::secrets;
 
 use super::nights;
 use super::record::{EXAMPLES_MAX, Record, by_signature};
@@ -24,6 +25,8 @@ const REPORT: &str = "report.html";
 /// Moves the directory of a run or a crash test into the store, and links its page to its night.
 pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
     repeat::relocate(from, to).map_err(io::Error::other)?;
+    // A run that was killed has not done this itself.
+    secrets::mask_tree(from).map_err(io::Error::other)?;
     let mut manifest = format!("{}\n{MANIFEST}\n", to.file_name().unwrap_or_default().display());
     for (path, _) in walk(from) {
         manifest += &format!("{}\n", path.display());
@@ -35,7 +38,7 @@ pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
     let page = test.and_then(|test| test.page().ok()).or_else(|| fs::read_to_string(to.join(REPORT)).ok());
     let name = to.file_name().unwrap_or_default().to_string_lossy();
     let Some((page, (record_id, _))) = page.zip(name.rsplit_once('-')) else { return Ok(()) };
-    fs::write(to.join(REPORT), repeat::with_night(&page, Some(&format!("../../{}", page_of(record_id)))))
+    secrets::write(to.join(REPORT), repeat::with_night(&page, Some(&format!("../../{}", page_of(record_id)))))
 }
 
 /// Copies the selected files of a kept run.

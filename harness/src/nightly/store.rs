@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use ordeal_harness_core::internal::Memories;
 use ordeal_harness_core::internal::crash_test::StoredTest;
+use ordeal_harness_core::internal::secrets;
 
 use super::config::is_plain_name;
 use super::record::{Record, VERSION};
@@ -187,11 +188,11 @@ pub(crate) fn read_records(dir: &Path) -> anyhow::Result<Vec<Record>> {
     Ok(records)
 }
 
-/// Replaces a file atomically.
+/// Replaces a file atomically, and masks its secrets.
 pub(super) fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     let staged = path.with_added_extension("nightly-tmp");
     let written = File::create(&staged).and_then(|mut file| {
-        file.write_all(text.as_bytes())?;
+        file.write_all(secrets::mask(text).as_bytes())?;
         file.sync_all()?;
         fs::rename(&staged, path)
     });
@@ -205,7 +206,9 @@ pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> StoreError {
 fn read_record(path: &Path) -> anyhow::Result<Record> {
     let value: serde_json::Value = serde_json::from_slice(&fs::read(path)?)?;
     ensure!(value["version"] == VERSION, "its format version is {}, expected {VERSION}", value["version"]);
-    let record: Record = serde_json::from_value(value)?;
+    let mut record: Record = serde_json::from_value(value)?;
+    record.settings.restore_secrets();
+    record.settings.mark_secrets();
     ensure!(path.file_stem() == Some(record.id.as_ref()), "the file name differs from the id in the file");
     ensure!(is_plain_name(&record.id), "the id is not a plain name");
     jiff::Timestamp::from_millisecond(record.started_ms)?;

@@ -8,6 +8,7 @@ use super::record::{Group, Recipe, Record, Triage, by_signature, is_bug, is_inco
 use super::trend::{LUCK_MAX, Trend};
 use crate::plan::Script;
 use ordeal_harness_core::internal::millis;
+use ordeal_harness_core::internal::secrets;
 use ordeal_harness_core::internal::spec::Checks;
 
 /// Flags that can be repeated.
@@ -37,7 +38,7 @@ impl Recipe {
         for arg in target {
             let is_same = |flag: String| {
                 if LISTS.contains(&flag_name(arg)) {
-                    flag == *arg
+                    secrets::restore(&flag) == *arg
                 } else {
                     flag_name(&flag) == flag_name(arg)
                 }

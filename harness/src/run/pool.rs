@@ -19,6 +19,7 @@ use super::replay::Replay;
 use crate::artifacts::Summary;
 use crate::lab::NetChoice;
 use crate::plan::{Options, Script};
+use ordeal_harness_core::internal::secrets;
 
 const TICK: Duration = Duration::from_millis(20);
 /// How long the idle time of the cores is measured.
@@ -128,7 +129,7 @@ impl<'a> Pool<'a> {
     fn start(&self, script: &Script) -> anyhow::Result<Job> {
         let dir = tempfile::tempdir()?;
         let (schedule, mut command) = (dir.path().join("schedule"), child::command("run"));
-        fs::write(&schedule, self.options.schedule(script))?;
+        secrets::write(&schedule, self.options.schedule(script))?;
         command.arg("--json").arg("--schedule").arg(schedule).args(self.replay.flags(script));
         command.args(self.net.to_possible_value().map(|net| format!("--net={}", net.get_name())));
         let process = Process::spawn(command, dir.path(), &self.store)?;

@@ -15,6 +15,7 @@ use crate::cluster::Evidence;
 use crate::lab::Link;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, PlannedFault};
+use crate::secrets;
 use crate::threads::Lock;
 
 /// An event of a run. Times are nanoseconds of the run, as in its history.
@@ -175,7 +176,7 @@ impl EventLog {
         let mut file = self.file.locked();
         let written = file.metadata().and_then(|before| {
             // A partial line would corrupt the next one, which may succeed once space is freed.
-            file.write_all(&line).inspect_err(|_| drop(file.set_len(before.len())))
+            file.write_all(&secrets::mask_bytes(&line)).inspect_err(|_| drop(file.set_len(before.len())))
         });
         written.map_err(|source| StoreError::io(&self.path, source))
     }

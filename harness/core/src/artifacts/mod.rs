@@ -36,6 +36,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::secrets;
+
 pub use availability::{
     Availability, FaultUnavailability, KindUnavailability, Metric, Unavailability, Wait, percent,
 };
@@ -155,6 +157,7 @@ impl Store {
     pub fn prepare(dir: &Path) -> Result<Self, StoreError> {
         fs::create_dir_all(dir).map_err(|source| StoreError::io(dir, source))?;
         let dir = dir.canonicalize().map_err(|source| StoreError::io(dir, source))?;
+        secrets::mark(|marks| marks.public_path(&dir));
         let stat = nix::sys::statvfs::statvfs(&dir).map_err(|errno| StoreError::io(&dir, errno.into()))?;
         check_free_space(&dir, stat.blocks_available().saturating_mul(stat.fragment_size()))?;
         Ok(Store { dir })

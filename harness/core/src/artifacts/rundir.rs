@@ -13,6 +13,7 @@ use super::{Event, Requirement, Results, RunResult, StoreError, Summary, read_ev
 use crate::lab::router;
 use crate::lab::router::NetworkCounts;
 use crate::plan::{Options, Plan, Script, Settings};
+use crate::secrets;
 
 pub(super) const PLAN: &str = "plan.json";
 const SCHEDULE: &str = "schedule";
@@ -321,7 +322,7 @@ impl RunDir {
 
     pub(crate) fn write_observations(&self, lines: &[u8]) -> Result<(), StoreError> {
         let path = self.observations();
-        fs::write(&path, lines).map_err(|error| StoreError::io(&path, error))
+        secrets::write(&path, lines).map_err(|error| StoreError::io(&path, error))
     }
 
     /// Reads the router's counts. Only a Maelstrom test has them.
@@ -386,11 +387,11 @@ pub(super) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), Sto
     write_atomically(path, &bytes)
 }
 
-/// Writes a temporary file and renames it, so that readers never see a partial file.
+/// Masks the secrets, writes a temporary file and renames it, so that readers never see a partial file.
 fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     let temporary = path.with_extension("tmp");
-    let written =
-        File::create(&temporary).and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
+    let written = File::create(&temporary)
+        .and_then(|mut file| file.write_all(&secrets::mask_bytes(bytes)).and_then(|()| file.sync_all()));
     let renamed: io::Result<()> = written.and_then(|()| fs::rename(&temporary, path));
     renamed.map_err(|source| {
         // Free the space, in case the disk is full. The file may not exist.

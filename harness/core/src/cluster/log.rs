@@ -1,6 +1,6 @@
 //! A node's output: one rotating file across restarts, the times of its lines, and the last lines in memory.
 //!
-//! The log stays as the node wrote it. Beside it, `log.times` has a header with the format's version and the number
+//! The log stays as the node wrote it, but for its secrets. Beside it, `log.times` has a header with the format's version and the number
 //! of bytes that came before this log, and then lines of `OFFSET NANOSECONDS`. Each gives the time at which the output
 //! from that offset on arrived.
 
@@ -10,6 +10,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::secrets;
 use crate::system::{printable, stack_trace};
 
 /// Follows the name of a log in that of its times.
@@ -76,6 +77,7 @@ impl NodeLog {
 
     /// Appends lines of output, including their line endings.
     pub(super) fn add(&mut self, lines: &[u8]) -> io::Result<()> {
+        let lines = &*secrets::mask_bytes(lines);
         let text = String::from_utf8_lossy(lines);
         let last = Vec::from_iter(text.lines().rev().take(LAST_LINES));
         self.last.extend(last.into_iter().rev().map(|line| printable(line.trim_end())));

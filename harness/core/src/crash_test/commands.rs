@@ -25,6 +25,7 @@ use crate::restart::Recovered;
 use crate::restart::Restart;
 use crate::restart::history::History;
 use crate::restart::problem::last_lines;
+use crate::secrets;
 use crate::terminal::interrupt::Interrupt;
 use crate::terminal::progress::Screen;
 use crate::threads::Lock;
@@ -89,13 +90,34 @@ impl Commands {
                 "version {} is not supported",
                 commands.version
             );
-            Ok(Commands { here: dir.canonicalize()?.join(&commands.here), ..commands })
+            let here = dir.canonicalize()?.join(&commands.here);
+            Ok(Commands { here, ..commands }.changed(|text| secrets::restore(text).into_owned()))
         };
         read().context(COMMANDS)
     }
 
     pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
-        Ok(fs::write(dir.join(COMMANDS), serde_json::to_string_pretty(self)? + "\n")?)
+        let masked = self.clone().changed(secrets::mask_setting);
+        Ok(secrets::write(dir.join(COMMANDS), serde_json::to_string_pretty(&masked)? + "\n")?)
+    }
+
+    pub fn texts(&self) -> impl Iterator<Item = &String> {
+        self.setup.iter().chain([&self.run, &self.check])
+    }
+
+    /// Marks the secrets in the commands and in the files that they can name.
+    pub fn mark_secrets(&self) {
+        secrets::mark(|marks| {
+            marks.home(&self.here);
+            for text in self.texts() {
+                marks.command(text, &self.here);
+            }
+        });
+    }
+
+    fn changed(self, change: impl Fn(&str) -> String) -> Commands {
+        let setup = self.setup.as_deref().map(&change);
+        Commands { setup, run: change(&self.run), check: change(&self.check), ..self }
     }
 }
 

@@ -17,6 +17,7 @@ use crate::lab::disk::image::Image;
 use crate::restart::Recovered;
 use crate::restart::Restart;
 use crate::restart::history::{HISTORY, History};
+use crate::secrets;
 use crate::terminal::interrupt::Interrupt;
 use crate::workload::recovery::{SavedOp, Script};
 use crate::workload::registry;
@@ -31,6 +32,8 @@ const STATE: &str = "state.json";
 /// The lines that a command had printed. Those of the whole run are in [`CONTROL`], with the disk that it left.
 const PRINTED: &str = "acknowledged.txt";
 const CONTROL: &str = "no-crash";
+/// The parts of a kept image that a recheck needs byte for byte.
+pub const IMAGE_PARTS: [&str; 3] = [DISK, CONTROL, PRINTED];
 
 /// A failing image that a test has kept.
 pub struct KeptImage {
@@ -88,7 +91,7 @@ impl Finding {
                 Program::Server(server) => {
                     fs::copy(&recovery.history, dir.join(HISTORY))?;
                     fs::write(dir.join(SERVER_LOG), &recovery.log)?;
-                    fs::write(dir.join(SETTINGS), &server.settings_text)?;
+                    secrets::write(dir.join(SETTINGS), &server.settings_text)?;
                 }
                 Program::Commands(_) => {
                     fs::copy(&recovery.history, dir.join(PRINTED))?;
@@ -98,6 +101,9 @@ impl Finding {
                     image.write(&control.join(DISK))?;
                     fs::write(control.join(PRINTED), recording.history.printed(time_ns))?;
                 }
+            }
+            for name in IMAGE_PARTS {
+                secrets::mask_image(&dir.join(name))?;
             }
             config.program.save(dir)
         };
@@ -115,8 +121,11 @@ impl KeptImage {
         let state = read_state(&dir.join(STATE)).with_context(|| dir.join(STATE).display().to_string())?;
         let read_image = |dir: &Path| {
             let disk = dir.join(DISK);
-            Image::read(&disk, config.program.disk_model()).with_context(|| disk.display().to_string())
+            secrets::with_restored_image(&disk, |disk| Ok(Image::read(disk, config.program.disk_model())?))
+                .with_context(|| disk.display().to_string())
         };
+        let read_printed =
+            |dir: &Path| secrets::with_restored_image(&dir.join(PRINTED), History::read_output);
         let (history, control) = match &config.program {
             Program::Server(server) => {
                 let name = server.options.workload_name(&server.settings);
@@ -125,8 +134,8 @@ impl KeptImage {
             }
             Program::Commands(_) => {
                 let control = dir.join(CONTROL);
-                let control = (read_image(&control)?, History::read_output(&control.join(PRINTED))?);
-                (History::read_output(&dir.join(PRINTED))?, Some(control))
+                let control = (read_image(&control)?, read_printed(&control)?);
+                (read_printed(&dir)?, Some(control))
             }
         };
         Ok(KeptImage { image: read_image(&dir)?, dir, state, history, control })

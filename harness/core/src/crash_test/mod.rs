@@ -55,7 +55,7 @@ use anyhow::anyhow;
 pub use self::commands::{COMMANDS, Commands};
 use self::findings::Finding;
 pub use self::findings::Needs;
-pub use self::kept::{KeptImage, RECORDING_LOG};
+pub use self::kept::{IMAGE_PARTS, KeptImage, RECORDING_LOG};
 use self::limit::Limit;
 use self::record::{JOURNAL, Recording};
 use self::runner::Runner;
@@ -72,6 +72,7 @@ use crate::plan::{Options, Settings};
 use crate::restart::Restart;
 use crate::restart::history::HISTORY;
 use crate::restart::{Recovered, oracle};
+use crate::secrets;
 use crate::system::System;
 use crate::terminal::interrupt::Interrupt;
 use crate::terminal::progress::Screen;
@@ -186,9 +187,18 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     let tested = record_and_search((config, &screen, &interrupt), &mut summary);
     screen.clear();
     let note_limit = |limit: Limit| summary.note_undecided(limit::KIND, limit.reason, limit::HINT);
-    match tested.or_else(|error| error.downcast().map(note_limit)) {
+    let tested = tested.or_else(|error| error.downcast().map(note_limit));
+    let mask_secrets = || {
+        if let Err(error) = secrets::mask_tree(&dir) {
+            screen.say(&format!("error: {}", crate::exit::explain(&error)));
+        }
+    };
+    match tested {
         // Error messages refer to the logs in the scratch directory.
-        Err(error) if summary.findings.is_empty() && !interrupt.is_requested() => return Err(error),
+        Err(error) if summary.findings.is_empty() && !interrupt.is_requested() => {
+            mask_secrets();
+            return Err(error);
+        }
         Err(error) if !interrupt.is_requested() => {
             screen.say(&format!("error: {}", crate::exit::explain(&error)));
         }
@@ -197,6 +207,7 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     if summary.findings.is_empty() {
         let _ = fs::remove_file(dir.join(JOURNAL));
     }
+    mask_secrets();
     summary.classes.tried = summary.classes.seen - summary.classes.untried.len();
     summary.conclude(interrupt.is_requested());
     // A full disk must not hide a finding.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::summary::{RESULT, Summary};
 use super::timeline::Step;
 use super::{lock, page};
+use crate::secrets;
 
 /// The directory of a store that has its crash tests.
 pub const CRASH_TESTS: &str = "crash-tests";
@@ -103,7 +104,7 @@ impl StoredTest {
     pub fn report(&self, again: bool) -> anyhow::Result<PathBuf> {
         let path = self.dir.join(REPORT);
         if again || !path.exists() {
-            fs::write(&path, self.page()?).with_context(|| path.display().to_string())?;
+            secrets::write(&path, self.page()?).with_context(|| path.display().to_string())?;
         }
         Ok(path)
     }
@@ -135,7 +136,7 @@ pub(super) fn save(summary: &mut Summary) -> anyhow::Result<()> {
         (REPORT, page::html(summary, &timelines)),
     ] {
         let path = summary.dir.join(name);
-        fs::write(&path, text).with_context(|| path.display().to_string())?;
+        secrets::write(&path, text).with_context(|| path.display().to_string())?;
     }
     Ok(())
 }

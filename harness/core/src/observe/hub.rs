@@ -17,6 +17,7 @@ use super::{Kind, Pattern};
 use crate::lab::disk::call::{CallKind, FileCall, FilePath, Side};
 use crate::mask;
 use crate::node_id::NodeId;
+use crate::secrets;
 use crate::threads::Lock;
 
 /// A call is never held for longer, in case the fault itself waits for the node.
@@ -189,7 +190,7 @@ impl Hub {
                 return;
             }
         }
-        let template = mask::template(line);
+        let template = mask::template(&secrets::mask(line));
         if !template.is_empty() {
             self.state.locked().observe((self.clock)(), node, Kind::Log, &[line, &template]);
         }

@@ -1,6 +1,7 @@
 //! What runs have seen and struck. A run starts from the memory of earlier ones, if it has a `--memory` file, and
 //! adds its own.
 
+use crate::secrets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -156,7 +157,7 @@ impl Memories {
         let mut memories = Memories::read(path)?;
         change(&mut memories);
         let mut staged = tempfile::NamedTempFile::new_in(dir).with_context(failed)?;
-        staged.write_all(&serde_json::to_vec(&memories)?).with_context(failed)?;
+        staged.write_all(&secrets::mask_bytes(&serde_json::to_vec(&memories)?)).with_context(failed)?;
         staged.as_file().sync_all().with_context(failed)?;
         staged.persist(path).with_context(failed).map(drop)
     }

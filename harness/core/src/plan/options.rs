@@ -18,6 +18,7 @@ use super::{
 };
 use crate::lab::clocks::Speed;
 use crate::lab::disk::DiskModel;
+use crate::secrets;
 
 /// A higher speed does not shorten the operation timeout below this, since syncs and computation are no faster.
 const OP_TIMEOUT_FLOOR: Duration = Duration::from_millis(150);
@@ -41,7 +42,7 @@ settings! {
         #[arg(long, visible_alias = "compose", value_name = "NAME|FILE", help_heading = "Cluster and workload")]
         system: Option<String> = Option::or => "system" text;
         /// Set a parameter of the system file, or a variable of the compose file; can be repeated
-        #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster and workload")]
+        #[arg(long, value_name = "KEY=VALUE", value_parser = secrets::parse_flag, help_heading = "Cluster and workload")]
         set: Vec<String> = append => "set" Vec::clone;
         /// The workload, if its name is not a [`WorkloadKind`]. The kind in the settings is then a placeholder.
         #[arg(skip)]
@@ -54,7 +55,7 @@ settings! {
         test: Option<String> = Option::or => "test" text;
         /// Start the nodes from an older version, and replace them one at a time during the run: an executable of the
         /// built-in store, or with --system another file or KEY=VALUE,KEY=VALUE
-        #[arg(long, value_name = "OLD")]
+        #[arg(long, value_name = "OLD", value_parser = |text: &str| secrets::parse_flag(text).map(PathBuf::from))]
         upgrade_from: Option<PathBuf> = Option::or => "upgrade-from" path;
         /// What a power loss may do to unsynced data [default: the system's own model]
         #[arg(long, value_enum, value_name = "MODEL")]

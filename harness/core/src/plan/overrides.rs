@@ -7,6 +7,7 @@ use clap::Parser;
 
 use super::declare::{millis, name, path, settings, text};
 use super::{FaultKind, ReadLevel, Settings, WorkloadKind};
+use crate::secrets;
 
 settings! {
     /// Optional run settings. An absent value means the default.
@@ -51,7 +52,7 @@ settings! {
         #[arg(long, value_name = "PATH")]
         node_bin: Option<PathBuf> = Option::or => "node-bin" path;
         /// An argument for every node; can be repeated
-        #[arg(long = "node-arg", value_name = "ARG", allow_hyphen_values = true)]
+        #[arg(long = "node-arg", value_name = "ARG", allow_hyphen_values = true, value_parser = secrets::parse_flag)]
         node_args: Vec<String> = join_arguments => "node-arg" Vec::clone;
     }
 }

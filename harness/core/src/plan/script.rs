@@ -7,6 +7,7 @@ use super::lexer::unquoted;
 use super::names::check_allowed;
 use super::released::to_planned;
 use super::{Entry, NodeNames, Options, Overrides, PlannedFault, SyntaxError, Words};
+use crate::secrets;
 use crate::system::Capabilities;
 use crate::text::one_line;
 
@@ -113,7 +114,7 @@ impl ParsedSchedule {
             } else if words.peek().is_some()
                 && let Some(system) = system
             {
-                parsed.entries.push(read_entry(number, line, system)?);
+                parsed.entries.push(read_entry(number, &secrets::restore(line), system)?);
             }
         }
         parsed.entries.sort_by_key(|entry| entry.at_ms);

@@ -12,6 +12,7 @@ pub use self::kind::ProblemKind;
 use self::signature::{normalize, signature};
 use crate::exit::Cause;
 use crate::node_id::NodeId;
+use crate::secrets;
 use crate::text::{quote_tail, split_quote};
 
 /// The end of a log that a problem keeps.
@@ -43,7 +44,7 @@ impl Problem {
     /// Creates a problem whose symptom is its message without the variable words. An error of another program comes
     /// with that program's output in its text.
     pub fn new(kind: ProblemKind, text: impl Into<String>) -> Problem {
-        let text = text.into();
+        let text = secrets::mask(&text.into()).into_owned();
         let (message, output) = split_quote(&text);
         let definition = kind.definition();
         Problem {
@@ -74,7 +75,7 @@ impl Problem {
 
     /// Adds the last lines of a program's output.
     pub(crate) fn quoting(mut self, output: &str) -> Problem {
-        let quote = quote_tail(output);
+        let quote = quote_tail(&secrets::mask(output));
         self.output.extend(split_quote(&quote).1.into_iter().map(str::to_owned));
         self.text += &quote;
         self

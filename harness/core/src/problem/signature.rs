@@ -7,6 +7,7 @@
 use regex_lite::Regex;
 
 use crate::exit::Cause;
+use crate::secrets;
 use crate::text::{head, one_line};
 
 /// Ends the signature of a violation that lost data. The other effects have anomalies of their own names.
@@ -23,7 +24,7 @@ pub(crate) fn signature(cause: Cause, symptom: &str) -> String {
         Cause::OwnBug => "internal error",
         _ => "set-up error",
     };
-    head(&one_line(&format!("{class}: {symptom}")), SIGNATURE_CHARS_MAX)
+    head(&one_line(&format!("{class}: {}", secrets::mask(symptom))), SIGNATURE_CHARS_MAX)
 }
 
 /// Like [`normalize`], and also masks quoted strings and collections as most languages print them.
@@ -67,6 +68,7 @@ pub(crate) fn normalize(text: &str) -> String {
     let is_variable = |word: &str| {
         word.contains(|c: char| c.is_ascii_digit()) || word.starts_with('/') || word.starts_with('"')
     };
+    let text = secrets::mask(text);
     let words = text.lines().next().unwrap_or_default().split_whitespace();
     let mut words: Vec<&str> = words.map(|word| if is_variable(word) { "#" } else { word }).collect();
     words.dedup();

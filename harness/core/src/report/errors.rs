@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::entry::{Entry, is_node};
 use crate::escape::ends;
 use crate::mask;
+use crate::secrets;
 use crate::text::one_line;
 
 const REASON_CHARS: usize = 160;
@@ -41,7 +42,7 @@ impl<'a> Reasons<'a> {
     pub fn of(entries: &[&'a dyn Entry]) -> Reasons<'a> {
         let mut reasons = HashMap::new();
         for error in entries.iter().filter_map(|&op| op.error()) {
-            reasons.entry(error).or_insert_with(|| without_node(error));
+            reasons.entry(error).or_insert_with(|| without_node(&secrets::mask(error)));
         }
         let mut variants: HashMap<String, BTreeSet<String>> = HashMap::new();
         for text in reasons.values() {

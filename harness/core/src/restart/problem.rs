@@ -7,6 +7,7 @@ use ordeal_history::display::{printable, shortened};
 use crate::mask;
 use crate::op::Op;
 use crate::problem::{Problem, ProblemKind};
+use crate::secrets;
 use crate::system::stack_trace;
 use crate::verdict::full_stop;
 
@@ -46,7 +47,7 @@ impl Problem {
         self.output = output;
         let evidence = if self.kind == ProblemKind::Anomaly { &[][..] } else { &self.output };
         self.text = evidence.iter().fold(self.message.clone(), |text, line| format!("{text}\n  | {line}"));
-        let last = evidence.last().map(|line| mask::template(line)).unwrap_or_default();
+        let last = evidence.last().map(|line| mask::template(&secrets::mask(line))).unwrap_or_default();
         let symptom = format!("{}: {last}", self.name);
         self.with_symptom(&symptom)
     }

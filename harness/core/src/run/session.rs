@@ -26,6 +26,7 @@ use crate::plan::{FaultKind, Plan};
 use crate::problem::{Problem, ProblemKind};
 use crate::report;
 use crate::report::quick_unknowns::name_unrecognized_error;
+use crate::secrets;
 use crate::system::System;
 use crate::threads::Lock;
 use crate::units::nanos;
@@ -142,8 +143,23 @@ impl<'a> Session<'a> {
         cluster.close_disks()
     }
 
-    /// Checks the history and writes the verdict and the report. A passing run drops its data directories.
+    /// Checks the history, writes the verdict and the report, and masks the secrets in what other programs have written.
+    /// A passing run drops its data directories.
     pub fn conclude(
+        &self,
+        facts: RunFacts,
+        coverage: Option<(Coverage, Expected)>,
+        budget: &Budget,
+    ) -> anyhow::Result<Summary> {
+        // The checker comes first, since it must see the values that the clients saw.
+        let summary = self.judge(facts, coverage, budget);
+        if let Err(error) = secrets::mask_tree(self.dir.path()) {
+            self.screen.say(&format!("error: {}", explain(&error)));
+        }
+        summary
+    }
+
+    fn judge(
         &self,
         mut facts: RunFacts,
         coverage: Option<(Coverage, Expected)>,

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+use crate::secrets;
 use crate::waits::Waits;
 
 /// The interval between progress lines if stderr is not a terminal.
@@ -86,7 +87,7 @@ impl Default for Screen {
 /// Prints a line to stderr.
 pub fn say(line: &str) {
     // A closed pipe is not an error.
-    let _ = writeln!(std::io::stderr(), "{line}");
+    let _ = writeln!(std::io::stderr(), "{}", secrets::mask(line));
 }
 
 #[cfg(test)]

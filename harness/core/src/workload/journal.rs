@@ -3,10 +3,12 @@
 use std::fmt::Write;
 use std::sync::{Arc, Mutex};
 
+use ordeal_history::Outcome;
 use ordeal_history::{ClientId, OpId, Recorder};
 use serde_json::json;
 
 use crate::op::{Completion, Op};
+use crate::secrets;
 use crate::threads::Lock;
 
 /// The history of one workload.
@@ -50,7 +52,11 @@ impl Journal {
         raw: Option<String>,
     ) -> anyhow::Result<()> {
         if let Some(id) = id {
-            return Ok(self.recorder.returned(id, completion.outcome(), sender.node)?);
+            let mut outcome = completion.outcome();
+            if let Outcome::Failed(error) | Outcome::Unknown(error) = &mut outcome {
+                *error = secrets::mask(error).into_owned();
+            }
+            return Ok(self.recorder.returned(id, outcome, sender.node)?);
         }
         match completion {
             Completion::Ok(result) => {
@@ -77,7 +83,7 @@ impl Journal {
         }
         write!(line, r#""value":{value},"#)?;
         if let Some(error) = error {
-            write!(line, r#""error":{},"#, json!(error))?;
+            write!(line, r#""error":{},"#, json!(secrets::mask(error)))?;
             line += if sender.is_error_expected { r#""excused?":true,"# } else { "" };
         }
         line += if sender.is_final { r#""final?":true,"# } else { "" };

@@ -8,6 +8,7 @@ use std::fs;
 
 use ordeal_harness_core::internal::KNOWN_FAILURES_VARIABLE;
 use ordeal_harness_core::internal::crash_test::JOBS_VARIABLE;
+use ordeal_harness_core::internal::secrets;
 
 use super::Runner;
 use super::job::{Job, Purpose, Task};
@@ -148,6 +149,7 @@ impl Runner<'_> {
         } else {
             let (subcommand, args) = task.recipe_as_run().command(&self.settings.target);
             command = child::command(subcommand);
+            let args = args.iter().map(|arg| secrets::restore(arg).into_owned());
             command.arg("--json").args(args).env(JOBS_VARIABLE, self.settings.jobs.to_string());
             if matches!(task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
                 command.env(SKIP_REPLAY_VARIABLE, skipped_replays::list(self.tonight()));
@@ -160,7 +162,8 @@ impl Runner<'_> {
             }
             if let Some(schedule) = &task.recipe.schedule {
                 let path = dir.join("schedule");
-                fs::write(&path, schedule).map_err(at(&path))?;
+                // Its placeholders may be those of another machine, whose values only tonight's settings have.
+                secrets::write(&path, &*secrets::restore(schedule)).map_err(at(&path))?;
                 command.arg("--schedule").arg(path);
             } else if matches!(task.purpose, Purpose::Explore { .. })
                 && !task.is_crash_test()

@@ -19,6 +19,7 @@ mod schedule_file;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use anyhow::Context;
 use ordeal_history::Budget;
 
 pub use adapter::{Adapter, Target};
@@ -40,6 +41,7 @@ use crate::plan::entry::kinds_of;
 use crate::plan::released::to_entries;
 use crate::plan::{Entry, KindSet, LeftOut, Options, Overrides, Plan, PlannedFault, Settings, TypedFault};
 use crate::run::RunConfig;
+use crate::secrets;
 use crate::terminal::progress::Screen;
 
 /// A resolved test. Unlike the released types that it holds, it can gain fields.
@@ -122,7 +124,7 @@ impl TestSpec {
     ) -> Result<TestSpec, Failure> {
         Ok(TestSpec {
             node_bin: node_bin(&layer.overrides)?,
-            node_args: layer.overrides.node_args,
+            node_args: node_args(layer.overrides.node_args)?,
             ..TestSpec::of_entries(adapter, settings, to_entries(faults), layer.options, environment)
         })
     }
@@ -206,4 +208,11 @@ pub fn node_bin(overrides: &Overrides) -> Result<PathBuf, Failure> {
         None => host::ordeal_executable().map_err(Into::into),
     };
     path.map_err(Failure::of(Cause::SetUp))
+}
+
+/// Marks the secrets among the nodes' arguments, and refuses stored ones that lack any.
+fn node_args(arguments: Vec<String>) -> Result<Vec<String>, Failure> {
+    secrets::mark(|marks| marks.arguments(&arguments));
+    secrets::require(&arguments.join(" ")).context("--node-arg").map_err(Failure::of(Cause::BadInput))?;
+    Ok(arguments)
 }

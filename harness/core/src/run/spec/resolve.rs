@@ -406,7 +406,7 @@ pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) ->
         requested: requested.union(spec.requested),
         excluded: request.faults.excluded.union(spec.excluded),
         node_bin: super::node_bin(&layer.overrides)?,
-        node_args: layer.overrides.node_args,
+        node_args: super::node_args(layer.overrides.node_args)?,
         left_out,
         may_extend,
         checks: request.checks,

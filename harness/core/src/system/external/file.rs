@@ -97,6 +97,9 @@ pub(super) struct SystemFile {
     pub(super) stop_grace_period: Option<Timeout>,
     #[serde(default)]
     pub(super) parameters: BTreeMap<String, Parameter>,
+    /// The parameters, variables and files that are secret. `secrets.rs` reads them from the table.
+    #[serde(default, rename = "secrets")]
+    pub(super) _secrets: Vec<String>,
     #[serde(default)]
     pub(super) vary: BTreeMap<String, Vec<Scalar>>,
     #[serde(default)]
@@ -331,6 +334,18 @@ impl SystemFile {
         }
         value.clone_into(&mut parameter.value);
         Ok(())
+    }
+
+    /// Returns the file as a table, with the current values of its parameters, and then those of `assignments`.
+    pub(super) fn table_with(&self, assignments: &[String]) -> anyhow::Result<toml::Table> {
+        let mut table: toml::Table = self.stored.replace("\r\n", "\n").parse()?;
+        let mut parameters =
+            toml::Table::from_iter(self.parameters.iter().map(|(name, it)| (name.clone(), it.declaration())));
+        for (name, value) in assignments.iter().filter_map(|assignment| assignment.split_once('=')) {
+            parameters.insert(name.to_owned(), value.into());
+        }
+        table.insert("parameters".to_owned(), parameters.into());
+        Ok(table)
     }
 
     /// Returns the faults that the file allows. `validate` reports a list that is invalid.

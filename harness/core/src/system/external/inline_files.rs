@@ -1,6 +1,6 @@
 //! The `inline_files` of a role: texts of the system file that a container sees as read-only files.
 //!
-//! They are on no node's disk, so no fault reaches them. Each is stored under a digest of its contents, which lets the two
+//! They are on no node's disk, so no fault reaches them. Each is stored under a keyed digest of its contents, which lets the two
 //! versions of an upgrade have different texts at one path.
 
 use std::fs::{self, Permissions};
@@ -14,6 +14,7 @@ use serde::Deserialize;
 use super::ExternalSystem;
 use crate::lab::machine::Mount;
 use crate::node_id::NodeId;
+use crate::secrets;
 
 const DIR: &str = "inline";
 const DEFAULT_MODE: u32 = 0o444;
@@ -33,8 +34,8 @@ impl InlineFile {
     }
 
     fn path(&self, cluster: &Path) -> PathBuf {
-        let checksum = crc32fast::hash(self.text.as_bytes());
-        cluster.join(DIR).join(format!("{checksum:08x}-{}-{:o}", self.text.len(), self.mode()))
+        let id = secrets::id_of(self.text.as_bytes());
+        cluster.join(DIR).join(format!("{id}-{:o}", self.mode()))
     }
 
     /// An existing file stays, because a container may have it mounted.

@@ -22,6 +22,7 @@ mod probe_spec;
 mod publish;
 mod reconfigure;
 mod roles;
+pub(crate) mod secrets;
 mod setup;
 mod setup_report;
 mod socket;
@@ -69,6 +70,8 @@ use crate::lab::net::kernel::node_at;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::node_id::NodeId;
 use crate::op::Client;
+use crate::secrets::{mark, mask_table, require, restore_table};
+use crate::text::head;
 use file::Builtin;
 
 /// The embedded system files, by name.
@@ -173,8 +176,14 @@ impl ExternalSystem {
     /// # Errors
     /// If the file is missing or invalid, or does not allow one of the assignments.
     pub fn load(name: &str, set: &[String]) -> anyhow::Result<ExternalSystem> {
-        let (file, dir) = load_file(name, set)?;
-        let here = dir.join(file.here.clone().unwrap_or_default()).components().collect();
+        mark(|marks| set.iter().for_each(|assignment| marks.assignment(assignment)));
+        let (mut file, dir) = load_file(name, set)?;
+        let here: PathBuf = dir.join(file.here.clone().unwrap_or_default()).components().collect();
+        // A preset has no secrets, and no files in the working directory.
+        if PRESETS.iter().all(|(preset, _)| *preset != name) {
+            let warnings = secrets::mark_system(&file.table_with(set)?, &here);
+            file.warnings.extend(warnings);
+        }
         let mut system = ExternalSystem {
             data_suffixes: file.data_files.join(" "),
             file,
@@ -197,6 +206,10 @@ impl ExternalSystem {
     /// Applies assignments to the file that was loaded as `name`, and checks that its templates render.
     pub(crate) fn assign(&mut self, name: &str, set: &[String]) -> anyhow::Result<()> {
         set.iter().try_for_each(|assignment| self.file.set(assignment))?;
+        // An assignment may have replaced the parameter that lacked a secret.
+        if set.iter().chain([&self.file.stored]).any(|text| require(text).is_err()) {
+            require(&self.file.table_with(&[])?.to_string()).context(InvalidFile(name.to_owned()))?;
+        }
         let is_compose = self.file.text != self.file.stored;
         self.layout =
             Layout::of(&self.file, &self.here).map_err(|error| explain(&error, name, is_compose))?;
@@ -391,14 +404,28 @@ impl ExternalSystem {
         self.clients.log_tail()
     }
 
+    /// Saves the file with its secrets, for a directory that only its owner can open and that must not depend on any other.
+    #[doc(hidden)]
+    pub fn save_private(&self, dir: &Path) -> anyhow::Result<()> {
+        let path = dir.join(FILE_NAME);
+        fs::write(&path, format!("# {}\n{}", self.name(), self.stored_table()?))
+            .with_context(|| format!("write {}", path.display()))
+    }
+
     fn save_as(&self, path: &Path) -> anyhow::Result<()> {
-        let (name, mut table): (_, toml::Table) =
-            (self.name(), self.file.stored.replace("\r\n", "\n").parse()?);
+        let mut table = self.stored_table()?;
+        mask_table(&mut table);
+        crate::secrets::write(path, format!("# {}\n{table}", self.name()))
+            .with_context(|| format!("write {}", path.display()))
+    }
+
+    /// Returns a file that loads as this very system, from any directory.
+    fn stored_table(&self) -> anyhow::Result<toml::Table> {
+        let mut table = self.file.table_with(&[])?;
         table.insert("here".to_owned(), self.here.display().to_string().into());
         table.insert("disk".to_owned(), toml::Value::try_from(self.file.disk)?);
-        table.insert("parameters".to_owned(), self.summary().parameters.into());
         table.extend((!self.digests().is_empty()).then(|| ("digests".to_owned(), self.digests().into())));
-        fs::write(path, format!("# {name}\n{table}")).with_context(|| format!("write {}", path.display()))
+        Ok(table)
     }
 
     /// Returns why the nodes could not start on copies of their disks, if they could not.
@@ -667,7 +694,17 @@ fn load_file(name: &str, set: &[String]) -> anyhow::Result<(SystemFile, PathBuf)
     if path.is_file() && (compose::is_compose(path, &text) || compose::is_compose(&target, &text)) {
         return load_compose();
     }
-    Ok((parse(&text)?, target.parent().unwrap_or(&target).to_owned()))
+    Ok((parse(&with_secrets(text))?, target.parent().unwrap_or(&target).to_owned()))
+}
+
+/// Restores the secrets of a stored system file. Any other text stays as it is, so that errors name the right line.
+fn with_secrets(text: String) -> String {
+    if require(&text).is_ok() {
+        return text;
+    }
+    let Ok(mut table) = text.parse() else { return text };
+    restore_table(&mut table);
+    table.to_string()
 }
 
 /// Reads a file, or the system file in a directory. Returns its text, and its path without links.
@@ -704,6 +741,5 @@ fn parse_hosts<'a>(addresses: impl IntoIterator<Item = (&'a NodeId, &'a String)>
 
 /// Quotes the start of a reply for an error message.
 pub(crate) fn excerpt(text: &str) -> String {
-    let start: String = text.trim().chars().take(200).collect();
-    format!("`{}`", printable(&start))
+    format!("`{}`", printable(&head(text.trim(), 200)))
 }

@@ -18,6 +18,7 @@ use super::template::Scope;
 use super::{ExternalSystem, excerpt};
 use crate::lab::sandbox::command::Launch;
 use crate::node_id::NodeId;
+use crate::secrets::{self, Lifetime};
 use crate::system::Place;
 use crate::threads::Lock;
 
@@ -149,6 +150,10 @@ impl ExternalSystem {
         for name in step.captured_names() {
             let value = found.name(name).map_or("", |group| group.as_str());
             captured.insert(name.to_owned(), value.to_owned());
+            // A port or a name that the file itself has is no secret.
+            if !self.file.stored.contains(value) {
+                secrets::mark(|marks| marks.secret(name, value, Lifetime::Process));
+            }
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use super::states::is_marker;
 use super::{ExternalSystem, PROBE_TIMEOUT};
 use crate::node_id::NodeId;
 use crate::op::Op;
+use crate::secrets;
 use crate::system::{Gauge, GroupView, NodeView};
 use crate::threads::Lock;
 
@@ -36,7 +37,8 @@ impl ExternalSystem {
         let Some(probe) = &self.ready_probe_of(node) else { return Ok(()) };
         if let Some(pattern) = &probe.log {
             let regex = pattern.regex(&scope)?;
-            let found = output().lines().any(|line| !is_marker(line) && regex.is_match(line));
+            let found =
+                secrets::restore(&output()).lines().any(|line| !is_marker(line) && regex.is_match(line));
             ensure!(found, "no line of its output matches {:?}", regex.as_str());
             return Ok(());
         }
@@ -74,6 +76,7 @@ impl ExternalSystem {
             return self.run_probe(probe, node, &scope, GAUGE_TIMEOUT).ok()?.number();
         };
         let (regex, output) = (pattern.regex(&scope).ok()?, output());
+        let output = secrets::restore(&output);
         let mut matches =
             output.lines().rev().filter(|line| !is_marker(line)).filter_map(|line| regex.captures(line));
         match regex.captures_len() {

@@ -15,6 +15,7 @@ use super::DETAIL;
 use crate::mask::without_colours;
 use crate::node_id::NodeId;
 use crate::op::{Completion, Op, Value};
+use crate::secrets;
 use crate::system::external::child::Group;
 use crate::system::external::commands::{Kind, TestCommand};
 use crate::system::sdk::Collector;
@@ -190,7 +191,8 @@ impl Runner {
         let mut read = |is_last| {
             for (tail, last) in &mut streams {
                 tail.read(is_last, &mut |line| {
-                    let line = without_colours(String::from_utf8_lossy(line).trim_end());
+                    let line =
+                        without_colours(String::from_utf8_lossy(&secrets::mask_bytes(line)).trim_end());
                     if !line.is_empty() && !line.starts_with(SDK_GREETING) {
                         log(&format!("{label}: {line}"));
                         last.push_back(printable(&line));

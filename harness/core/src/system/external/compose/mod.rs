@@ -32,6 +32,8 @@ use self::size::Size;
 use self::values::{Object, object, strings};
 use super::file::SystemFile;
 use super::printable;
+use super::secrets::DECLARED;
+use crate::secrets;
 
 const EXTENSION: &str = "x-ordeal";
 /// The keys that would be wrong for services of different kinds.
@@ -54,6 +56,10 @@ pub(super) fn is_compose(path: &Path, text: &str) -> bool {
 pub(super) fn load(path: &Path, set: &[String]) -> anyhow::Result<(SystemFile, PathBuf)> {
     let project = Project::load(path, set)?;
     let mut services = read_services(&project)?;
+    let declared = strings(project.top.get(EXTENSION).and_then(|keys| keys.get(DECLARED)))
+        .context("x-ordeal.secrets")?;
+    let variables = [declared, secret_sources(&project, "environment")].concat();
+    secrets::mark(|marks| project.variables.mark_secrets(&variables, marks));
     let mut file = SystemFile::parse(&translate(&project, &mut services)?, &project.files.text)?;
     file.warnings = notes::warnings(&project, &services);
     Ok((file, project.files.dir))
@@ -128,6 +134,16 @@ fn translate(project: &Project, services: &mut [Service]) -> anyhow::Result<Stri
     for (key, value) in defaults.into_iter().filter_map(|(key, value)| Some((key, value?))) {
         system.entry(key).or_insert(value.into());
     }
+    let mut declared = strings(system.get(DECLARED)).context("x-ordeal.secrets")?;
+    for file in secret_sources(project, "file") {
+        let path = project.host_path(&file)?;
+        if project.files.dir.join(&path).is_file() {
+            declared.push(path.display().to_string());
+        }
+    }
+    if !declared.is_empty() {
+        system.insert(DECLARED.to_owned(), declared.into());
+    }
     // A stored run repeats its `--set`, and any other value would no longer reach the services.
     let mut parameters = object(system.get("parameters"), "x-ordeal.parameters")?;
     for (name, value) in project.variables.used_assignments() {
@@ -136,6 +152,12 @@ fn translate(project: &Project, services: &mut [Service]) -> anyhow::Result<Stri
     system.extend([("parameters".to_owned(), parameters.into()), ("role".to_owned(), tables.into())]);
     let table = toml::Table::try_from(system).map_err(|_| anyhow!("x-ordeal has a key without a value"))?;
     Ok(table.to_string())
+}
+
+/// Returns the `file` or the `environment` of each of the project's `secrets` that has one.
+fn secret_sources(project: &Project, key: &str) -> Vec<String> {
+    let secrets = project.top.get("secrets").and_then(Value::as_object).into_iter().flatten();
+    secrets.filter_map(|(_, secret)| Some(secret[key].as_str()?.to_owned())).collect()
 }
 
 /// Gives each service the role that `x-ordeal` names. Otherwise services of one image that differ only in the number at

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::env_file::{self, Assigned, Format};
 use super::values::TEXT_BYTES_MAX;
+use crate::secrets::{Lifetime, Marks};
 use crate::system::external::read_text;
 use crate::system::printable;
 
@@ -26,6 +27,8 @@ pub(super) struct Variables {
     /// The value of `COMPOSE_PROJECT_NAME`, once it is known.
     project_name: Option<String>,
     used: RefCell<BTreeSet<String>>,
+    /// The variables that the file has asked for, wherever their values came from.
+    looked_up: RefCell<BTreeSet<String>>,
     unset: RefCell<BTreeSet<String>>,
     /// The size of all values and files that have been used. A small file can use a large value many times.
     spent_bytes: Cell<usize>,
@@ -102,6 +105,24 @@ impl Variables {
         format!("\nhint: {}", printable(&format!("add --set {first}=VALUE or export it; unset are: {names}")))
     }
 
+    /// Marks the secrets among the variables of `.env` and those that were used. The `declared` ones are all secret.
+    pub(super) fn mark_secrets(&self, declared: &[String], marks: &mut Marks) {
+        let value_of = |name: &str| {
+            let inherited = || std::env::var(name).ok();
+            self.assigned.get(name).cloned().or_else(inherited).or_else(|| self.from_files.get(name).cloned())
+        };
+        for name in declared {
+            if let Some(value) = value_of(name) {
+                marks.secret(name, value, Lifetime::Kept);
+            }
+        }
+        for name in self.looked_up.borrow().iter().chain(self.from_files.keys()) {
+            if let Some(value) = value_of(name) {
+                marks.setting(name, &value);
+            }
+        }
+    }
+
     /// Counts text that is copied into the translation.
     pub(super) fn spend(&self, bytes: usize) -> anyhow::Result<()> {
         self.spent_bytes.set(self.spent_bytes.get() + bytes);
@@ -156,6 +177,7 @@ impl Variables {
 
     /// `scopes` have the values that a file of variables sees in addition.
     fn look_up(&self, name: &str, scopes: &[&Pairs]) -> anyhow::Result<Option<String>> {
+        self.looked_up.borrow_mut().insert(name.to_owned());
         let value = self.get(name).or_else(|| scopes.iter().find_map(|scope| scope.get(name)).cloned());
         self.spend(value.as_ref().map_or(0, String::len))?;
         Ok(value)

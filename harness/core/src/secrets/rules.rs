@@ -1,0 +1,255 @@
+//! Decides from a name and a value whether a setting is a secret.
+
+use std::path::Path;
+use std::sync::LazyLock;
+
+/// A shorter value occurs by chance in any log.
+const SEARCHABLE_BYTES_MIN: usize = 4;
+/// The shortest value that looks like a token, and the shortest run of letters and digits that does so by itself.
+const TOKEN_BYTES_MIN: usize = 12;
+const TOKEN_RUN_MIN: usize = 20;
+
+/// The endings of a word that names a password, as in `PGPASSWORD` or `requirepass`. Its value may be a number.
+const PASSWORDS: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
+const SHORT_PASSWORDS: [&str; 2] = ["pw", "pin"];
+const NO_PASSWORDS: [&str; 3] = ["bypass", "compass", "oldpwd"];
+/// The endings of a word that names any other credential.
+const CREDENTIALS: [&str; 11] = [
+    "secret",
+    "token",
+    "credential",
+    "credentials",
+    "authorization",
+    "apikey",
+    "accesskey",
+    "secretkey",
+    "privatekey",
+    "masterauth",
+    "bearer",
+];
+/// These also name ordinary settings, such as `sort_key` and `auth`, unless one of the qualifiers comes before.
+const AMBIGUOUS: [&str; 5] = ["key", "auth", "cookie", "salt", "pat"];
+const QUALIFIERS: [&str; 7] = ["api", "access", "private", "master", "encryption", "signing", "license"];
+/// The last word of a name whose value says who or what something is. Such a value is all over the logs.
+const IDENTITIES: [&str; 12] = [
+    "user", "username", "name", "db", "database", "host", "hostname", "aliases", "image", "role", "vhost",
+    "bucket",
+];
+/// The last word of a name whose value is at most about a secret, or only looks like one.
+const DESCRIPTIONS: [&str; 35] = [
+    "file",
+    "path",
+    "dir",
+    "url",
+    "uri",
+    "endpoint",
+    "sock",
+    "ttl",
+    "timeout",
+    "lifetime",
+    "expiry",
+    "interval",
+    "length",
+    "size",
+    "count",
+    "limit",
+    "method",
+    "mode",
+    "type",
+    "algorithm",
+    "encryption",
+    "plugin",
+    "policy",
+    "enabled",
+    "id",
+    "sha",
+    "commit",
+    "rev",
+    "revision",
+    "ref",
+    "branch",
+    "digest",
+    "tag",
+    "version",
+    "label",
+];
+/// Defaults that the manuals of servers publish, and the name of a method that settings such as `auth` take.
+const WELL_KNOWN: [&str; 7] =
+    ["admin", "changeme", "example", "guest", "minioadmin", "root", "scram-sha-256"];
+const FILE_ENDINGS: [&str; 12] =
+    ["key", "pem", "crt", "p12", "jks", "txt", "json", "conf", "env", "yaml", "yml", "toml"];
+
+/// Ordeal's executable, which holds every word that its own files use.
+static OWN_TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| std::fs::read("/proc/self/exe").unwrap_or_default());
+
+/// What the name of a setting says about its value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NameKind {
+    Password,
+    Credential,
+    /// A credential, unless the value is a plain word.
+    Ambiguous,
+    Identity,
+    Description,
+    Other,
+}
+
+impl NameKind {
+    pub(super) fn of(name: &str) -> NameKind {
+        let words = words(name);
+        let Some((last, before)) = words.split_last() else { return NameKind::Other };
+        let last = last.as_str();
+        if IDENTITIES.contains(&last) {
+            NameKind::Identity
+        } else if DESCRIPTIONS.contains(&last) {
+            NameKind::Description
+        } else if is_password(last) {
+            NameKind::Password
+        } else if words.iter().any(|word| is_password(word) || has_ending(word, &CREDENTIALS)) {
+            NameKind::Credential
+        } else if !AMBIGUOUS.contains(&last) {
+            NameKind::Other
+        } else if before.iter().any(|word| QUALIFIERS.contains(&word.as_str())) {
+            NameKind::Credential
+        } else {
+            NameKind::Ambiguous
+        }
+    }
+
+    pub(super) fn names_secret(self) -> bool {
+        matches!(self, NameKind::Password | NameKind::Credential | NameKind::Ambiguous)
+    }
+
+    /// Returns whether a setting with such a name and this value is a secret as a whole.
+    pub(super) fn hides(self, value: &str) -> bool {
+        match self {
+            NameKind::Identity | NameKind::Description => false,
+            _ if is_path(value) => false,
+            NameKind::Password => true,
+            // A number is more likely a fencing token or a limit.
+            NameKind::Credential => !is_number(value),
+            NameKind::Ambiguous => {
+                !is_number(value) && (!is_plain_word(value) || value.len() >= TOKEN_RUN_MIN)
+            }
+            NameKind::Other => is_token(value),
+        }
+    }
+}
+
+/// Returns whether a value looks generated, unlike a word, a path, a version or a list of flags.
+pub(super) fn is_token(value: &str) -> bool {
+    let is_allowed = |letter: char| letter.is_ascii_graphic() && !"\"'`:,;()[]{}<>\\|".contains(letter);
+    if value.len() < TOKEN_BYTES_MIN
+        || !value.chars().all(is_allowed)
+        || value.starts_with('-')
+        || is_path(value)
+    {
+        return false;
+    }
+    let has = |text: &str, test: fn(&u8) -> bool| text.as_bytes().iter().any(test);
+    let is_mixed = |text: &str| {
+        has(text, u8::is_ascii_digit)
+            && has(text, u8::is_ascii_uppercase)
+            && has(text, u8::is_ascii_lowercase)
+    };
+    let is_long = |run: &str| {
+        run.len() >= TOKEN_RUN_MIN && has(run, u8::is_ascii_digit) && has(run, u8::is_ascii_alphabetic)
+    };
+    // Names of classes, locales and files mix their cases too, but in short parts.
+    value.split(['.', '/', '=']).any(|part| part.len() >= TOKEN_BYTES_MIN && is_mixed(part))
+        || value.split(|letter: char| !letter.is_ascii_alphanumeric()).any(is_long)
+}
+
+pub(super) fn is_searchable(value: impl AsRef<[u8]>) -> bool {
+    value.as_ref().len() >= SEARCHABLE_BYTES_MIN
+}
+
+/// Returns whether a value is a word such as `postgres` or `default`. It is no secret, and replacing it would damage
+/// the keys and the scripts of Ordeal's own files.
+pub(super) fn is_common(value: &str) -> bool {
+    let is_word = value.chars().all(|letter| letter.is_ascii_alphabetic() || "-_. ".contains(letter));
+    WELL_KNOWN.contains(&value)
+        || ((is_word || is_number(value)) && memchr::memmem::find(&OWN_TEXT, value.as_bytes()).is_some())
+}
+
+/// Returns whether a value is a number that JSON or a log could hold for another reason.
+pub(super) fn is_number(value: &str) -> bool {
+    value.parse::<u64>().is_ok()
+}
+
+fn is_plain_word(value: &str) -> bool {
+    value.chars().all(|letter| letter.is_ascii_lowercase() || "-_.".contains(letter))
+}
+
+/// A path may be one in a container, and a token in Base64 may begin with a slash.
+fn is_path(value: &str) -> bool {
+    let is_plain =
+        value.chars().all(|letter| letter.is_ascii_lowercase() || "0123456789-_./~".contains(letter));
+    let is_rooted = ["/", "./", "../", "~/"].iter().any(|start| value.starts_with(start));
+    let has_ending = value.rsplit_once('.').is_some_and(|(_, ending)| FILE_ENDINGS.contains(&ending));
+    let parent = Path::new(value).parent().filter(|dir| dir.parent().is_some());
+    (is_plain && (is_rooted || has_ending)) || (is_rooted && parent.is_some_and(Path::exists))
+}
+
+fn is_password(word: &str) -> bool {
+    SHORT_PASSWORDS.contains(&word) || (has_ending(word, &PASSWORDS) && !NO_PASSWORDS.contains(&word))
+}
+
+fn has_ending(word: &str, endings: &[&str]) -> bool {
+    endings.iter().any(|ending| word.ends_with(ending))
+}
+
+/// Splits `DB_PASSWORD2`, `--db-password` or `dbPassword` into words in lower case, without digits.
+fn words(name: &str) -> Vec<String> {
+    let mut spaced = String::new();
+    let mut follows_lower_case = false;
+    for letter in name.chars() {
+        if follows_lower_case && letter.is_ascii_uppercase() {
+            spaced.push(' ');
+        }
+        spaced.push(if letter.is_ascii_alphabetic() { letter.to_ascii_lowercase() } else { ' ' });
+        follows_lower_case = letter.is_ascii_lowercase();
+    }
+    spaced.split_whitespace().map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_has_a_telling_name_or_looks_generated() {
+        for (name, value, expected) in [
+            ("PGPASSWORD", "swordfish", true),
+            ("DB_PASS", "482913", true),
+            ("dbPassword2", "a b c d", true),
+            ("SECRET_KEY_BASE", "swordfish", true),
+            ("--api-key", "swordfish", true),
+            ("AWS_SECRET_ACCESS_KEY", "/x7Kq+Zr2mP9", true),
+            ("KEY", "hunter22", true),
+            ("STRIPE", "sk_live_4eC39HqLyjWD", true),
+            ("HOOK", "9f86d081884c7d659a2feaa0c55ad015", true),
+            ("sort_key", "created_at", false),
+            ("max_token", "100000", false),
+            ("token_ttl", "30min", false),
+            ("PASSWORD_FILE", "db", false),
+            ("TLS_KEY", "certs/server.key", false),
+            ("API_TOKEN", "/run/secrets/token", false),
+            ("GIT_AUTHOR_NAME", "somebody", false),
+            ("GITHUB_SHA", "9f86d081884c7d659a2feaa0c55ad015", false),
+            ("LANG", "de_DE.ISO-8859-1", false),
+            ("JAVA_OPTS", "-Xmx512m-XX+UseG1GC", false),
+            ("RELEASE", "16.4-alpine3.20", false),
+        ] {
+            assert_eq!(NameKind::of(name).hides(value), expected, "{name}={value}");
+        }
+    }
+
+    #[test]
+    fn the_words_of_ordeals_own_files_are_common() {
+        // Reversed, since this executable holds the test's own words too.
+        let rare = String::from_iter("hsifdrows-regnol".chars().rev());
+        assert!(is_common("postgres") && is_common("findings") && is_common("minioadmin"));
+        assert!(!is_common(&rare) && !is_common("hunter22"));
+    }
+}
