@@ -187,6 +187,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
         &[
             "artifacts",
             "crash_test",
+            "lab",
             "observe",
             "plan",
             "report",

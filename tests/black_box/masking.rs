@@ -32,7 +32,7 @@ expect = 'made-up (?<unseal>\S+)'
 "#;
 
 const SERVER: &str = r#"
-all() { echo "$@"; env; cat server.conf; (cd "$1"; cat server.key closed.dat vendor.dat app.yaml); }
+all() { echo "$@"; env; cat server.conf; (cd "$1"; cat server.key closed.dat vendor.dat app.yaml; cut -d: -f3 .pgpass); }
 all "$@" | tee text
 (printf '\0\377'; all "$@") >binary
 printf %s "$PASSWORD" | base64
@@ -64,11 +64,10 @@ fn run(project: &Project, user: &str, script: &str) -> CommandOutput {
     test_support::cluster_slots(1);
     let mut command = Command::new("sh");
     let path = format!("{}:{}", project.0.path().display(), std::env::var("PATH").unwrap());
-    command.env_clear().env("PATH", path).env("HOME", project.0.path().join(user)).env("P", "planted");
-    // The secrets are put together here, because a shell passes its command on in `_` and in /proc.
+    command.env_clear().env("PATH", path).env("HOME", project.0.path().join(user));
     let output = execute(command.args(["-c", &format!("umask 022; {script}")]).current_dir(&project.0));
     let printed = format!("{}{}", output.stdout, output.stderr);
-    assert!(!printed.contains("-planted") && !printed.contains("planted'"), "{printed}");
+    assert!(!printed.contains("planted"), "{printed}");
     output
 }
 
@@ -86,9 +85,9 @@ fn failing_if(project: &Project, text: &str, expected: &str) -> String {
 
 #[track_caller]
 fn assert_no_secret_in(project: &Project, paths: &str) {
-    // The variable `P` of `run` is the one harmless use of the word. The other patterns are the word in Base64.
+    // The other patterns are the word in Base64.
     let script = format!(
-        "ls -d {paths} >/dev/null && ! grep -raoE '.{{0,40}}([^=]planted|cGxhbnRl|BsYW50ZW|wbGFudGVk).{{0,20}}' {paths}"
+        "ls -d {paths} >/dev/null && ! grep -raoE '.{{0,40}}(planted|cGxhbnRl|BsYW50ZW|wbGFudGVk).{{0,20}}' {paths}"
     );
     execute(Command::new("sh").args(["-c", &script]).current_dir(&project.0)).exits(0);
 }
@@ -105,6 +104,7 @@ fn leaky_system() -> Option<Project> {
     );
     project.write("closed.dat", "closed planted by its mode\n");
     project.write("vendor.dat", "declared planted file\n");
+    project.write(".pgpass", "db:shop:planted7\n");
     project.write("app.yaml", "database:\n  password: Co1-planted-config\n");
     project.shell("mkdir -p commands/main; chmod 644 server.key vendor.dat app.yaml; chmod 600 closed.dat");
     let driver = failing_if(&project, "$PASSWORD $KEY", &format!("{PASSWORD} Pr1-planted-profile"));
@@ -117,8 +117,8 @@ fn leaky_system() -> Option<Project> {
 #[ignore = "long"]
 fn no_secret_of_a_system_file_reaches_a_night_or_an_export() {
     let Some(project) = leaky_system() else { return };
-    let night = "GITHUB_TOKEN=Am1-$P-ambient ordeal nightly --system system.toml --config night.toml --budget 10m --jobs 1 \
-                 --fail-fast --set \"password=$(cat .typed)\" --set dsn=mysql://shop:Ds1-$P-dsn@db --junit junit.xml";
+    let night = "GITHUB_TOKEN=Am1-planted-ambient ordeal nightly --system system.toml --config night.toml --budget 10m --jobs 1 \
+                 --fail-fast --set \"password=$(cat .typed)\" --set dsn=mysql://shop:Ds1-planted-dsn@db --junit junit.xml";
     run(&project, "owner", night).exits(10);
     assert_eq!(project.read("closed.dat"), "closed planted by its mode\n");
     project.shell("cp -a $(ls -d ordeal-nightly/failures/* | head -1) failure; grep -q ORDEAL_SECRET_GITHUB_TOKEN failure/nodes/n1/log");
@@ -141,7 +141,7 @@ fn no_secret_of_a_system_file_reaches_a_night_or_an_export() {
     }
     run(&project, "reader", "bug/reproduce").exits(3).reports_error("DB_PASS");
     let supplied = "for name in $(sed -n 's/.*environment variable \\(.*\\) for.*/\\1/p' bug/README.md | tr -d '\\\\'); do export $name=Own-value-1; done; \
-                    password=$(cat .typed) api_key=Pr1-$P-profile bug/reproduce";
+                    password=$(cat .typed) api_key=Pr1-planted-profile bug/reproduce";
     run(&project, "reader", supplied).exits(10);
 
     // The next night is on a new machine, which has only the results and its own flags.
@@ -166,9 +166,9 @@ fn no_secret_of_a_compose_file_reaches_a_night_or_an_export() {
     );
     project.write(
         ".env",
-        "DB_PASSWORD=Do2-planted-dotenv\r\nSTRIPE='Op2-planted-opaque'\r\nPLAIN=\"plain planted words\"\r\n",
+        "DB_PASSWORD=Do2-planted-dotenv\r\nSTRIPE='op2-planted-opaque'\r\nPLAIN=\"plain planted words\"\r\n",
     );
-    project.write("app.vars", "SMTP_PASSWORD=Ef2-planted-env-file\n");
+    project.write("app.vars", "SMTP=ef2-planted-env-file\nHOOK_URL=https://chat/hooks/Wh2-planted-hook\n");
     project.write("one.txt", "first planted file\n");
     project.write("two.txt", "second planted file\n");
     let expected = "postgres://shop:Do2-planted-dotenv@db/shop En2-planted-variable plain planted words";
@@ -176,8 +176,8 @@ fn no_secret_of_a_compose_file_reaches_a_night_or_an_export() {
     project.write("tests/main/singleton_driver_total", &driver);
     project.shell("chmod +x tests/main/*; chmod 644 one.txt two.txt");
 
-    let night = "API_TOKEN=En2-$P-variable ordeal nightly --compose compose.yaml --config night.toml --budget 10m --jobs 1 \
-                 --fail-fast --set GIVEN_PASSWORD=Gi2-$P-set --junit junit.xml";
+    let night = "API_TOKEN=En2-planted-variable ordeal nightly --compose compose.yaml --config night.toml --budget 10m --jobs 1 \
+                 --fail-fast --set GIVEN_PASSWORD=Gi2-planted-set --junit junit.xml";
     run(&project, "owner", night).exits(10);
     project.shell("cp -a $(ls -d ordeal-nightly/failures/* | head -1) failure; rm .env");
     run(&project, "owner", "ordeal replay failure --times 1 --json").exits(10).stdout_has(r#""same":1"#);
@@ -190,9 +190,9 @@ fn the_image_of_a_crash_test_lacks_its_secrets_and_is_rechecked_with_them() {
     let Some(project) = Project::without_images(&[Need::KernelNetwork, Need::SimulatedDisks]) else { return };
     project.write("server.key", "Ke3-planted-key\n");
     // The check accepts only a whole file, so it passes without a crash only on an exact image.
-    let test = r#"API_TOKEN=Am3-$P-ambient ordeal crash-test --seed 1 --fail-fast \
+    let test = r#"API_TOKEN=Am3-planted-ambient ordeal crash-test --seed 1 --fail-fast \
         --setup 'printf "\0%s" "$API_TOKEN" | cat - "$ORDEAL_HERE/server.key" >data; cksum <data >sum; sync' \
-        --run "PGPASSWORD=Cm3-$P-command env >&2; cp data old; rm data; cp old data" \
+        --run "PGPASSWORD=Cm3-planted-command env >&2; cp data old; rm data; cp old data" \
         --check 'cat data >&2; [ "$(cksum <data)" = "$(cat sum)" ]'"#;
     run(&project, "owner", test).exits(10);
     run(&project, "owner", "ordeal crash-test --recheck ordeal-runs/crash-tests/latest/failure-1").exits(10);
@@ -218,11 +218,26 @@ fn a_password_that_is_an_everyday_word_damages_no_result() {
 #[test]
 fn a_stored_run_with_the_secret_in_it_is_exported_without() {
     let Some(project) = leaky_system() else { return };
-    let line = "ordeal run --system system.toml --set \"password=$(cat .typed)\" --set api_key=Pr1-$P-profile --faults none --time 1s";
+    let line = "ordeal run --system system.toml --set \"password=$(cat .typed)\" --set api_key=Pr1-planted-profile --faults none --time 1s";
     run(&project, "owner", line).exits(10);
     // Releases without masking stored the values themselves.
     project.shell("find ordeal-runs/latest/ -type f | xargs sed -i -E 's/ORDEAL_SECRET_api_key_[0-9]{12}/Pr1-planted-profile/g'");
     project.shell("grep -q Pr1-planted ordeal-runs/latest/nodes/n1/log");
     run(&project, "owner", "ordeal export latest -o bug").exits(0);
     assert_no_secret_in(&project, "bug");
+}
+
+#[test]
+fn stored_placeholders_and_their_values_stay_readable() {
+    let Some(project) = Project::without_images(&[Need::KernelNetwork]) else { return };
+    project.write("system.toml", include_str!("../releases/secrets-1/system.toml"));
+    let line = "ordeal run --system system.toml --dry-run";
+    run(&project, "owner", line).exits(3).reports_error("password");
+    run(&project, "reader", &format!("{line} --set password=own")).exits(0);
+    project.shell("mkdir -p owner/.local/state/ordeal/secrets");
+    project.write(
+        "owner/.local/state/ordeal/secrets/256755586931",
+        include_str!("../releases/secrets-1/256755586931"),
+    );
+    run(&project, "owner", line).exits(0);
 }

@@ -10,18 +10,20 @@ use super::bundle::REPRODUCE;
 /// Describes the secrets that are missing from files which Ordeal reads, and so can complete. `names` are files and
 /// directories in `out`.
 pub(super) fn of_settings(out: &Path, names: &[&str]) -> Vec<String> {
-    let paths = names.iter().flat_map(|name| secrets::files_in(&out.join(name)));
-    let missing = BTreeSet::from_iter(paths.flat_map(|path| secrets::names_in_file(&path)));
     let note = |name| {
         format!("The secret {name} was left out: set the environment variable {name} for ./{REPRODUCE}.")
     };
-    missing.into_iter().map(note).collect()
+    missing(out, names).into_iter().map(note).collect()
 }
 
 /// Like [`of_settings`], for disk images, whose other bytes may depend on a secret.
 pub(super) fn of_images(out: &Path, names: &[&str]) -> Vec<String> {
-    let notes = of_settings(out, names).into_iter();
-    notes.map(|note| format!("{note} The disk image needs its original value.")).collect()
+    let note = |name| {
+        format!(
+            "The disk image lacks a secret: the environment variable {name} must have its original value."
+        )
+    };
+    missing(out, names).into_iter().map(note).collect()
 }
 
 /// Describes the secrets that are missing from a copy of one of the user's files.
@@ -45,4 +47,9 @@ pub(super) fn of_file(shown: &Path) -> String {
 pub(super) fn is_withheld(path: &Path, contents: &[u8]) -> bool {
     secrets::is_private(path)
         || (str::from_utf8(contents).is_err() && secrets::mask_bytes(contents) != contents)
+}
+
+fn missing(out: &Path, names: &[&str]) -> BTreeSet<String> {
+    let paths = names.iter().flat_map(|name| secrets::files_in(&out.join(name)));
+    paths.flat_map(|path| secrets::names_in_file(&path)).collect()
 }

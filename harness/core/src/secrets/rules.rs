@@ -8,14 +8,17 @@ const SEARCHABLE_BYTES_MIN: usize = 4;
 /// The shortest value that looks like a token, and the shortest run of letters and digits that does so by itself.
 const TOKEN_BYTES_MIN: usize = 12;
 const TOKEN_RUN_MIN: usize = 20;
+/// A shorter part of a secret is more likely a name.
+const PART_BYTES_MIN: usize = 8;
 
 /// The endings of a word that names a password, as in `PGPASSWORD` or `requirepass`. Its value may be a number.
 const PASSWORDS: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
 const SHORT_PASSWORDS: [&str; 2] = ["pw", "pin"];
 const NO_PASSWORDS: [&str; 3] = ["bypass", "compass", "oldpwd"];
 /// The endings of a word that names any other credential.
-const CREDENTIALS: [&str; 11] = [
+const CREDENTIALS: [&str; 12] = [
     "secret",
+    "creds",
     "token",
     "credential",
     "credentials",
@@ -99,13 +102,17 @@ impl NameKind {
         let words = words(name);
         let Some((last, before)) = words.split_last() else { return NameKind::Other };
         let last = last.as_str();
-        if IDENTITIES.contains(&last) {
+        let mentions_secret = words.iter().any(|word| is_password(word) || has_ending(word, &CREDENTIALS));
+        if mentions_secret && last == "id" {
+            // Vault's `secret_id` is a secret, and another server's `token_id` only names one.
+            NameKind::Ambiguous
+        } else if IDENTITIES.contains(&last) {
             NameKind::Identity
         } else if DESCRIPTIONS.contains(&last) {
             NameKind::Description
         } else if is_password(last) {
             NameKind::Password
-        } else if words.iter().any(|word| is_password(word) || has_ending(word, &CREDENTIALS)) {
+        } else if mentions_secret {
             NameKind::Credential
         } else if !AMBIGUOUS.contains(&last) {
             NameKind::Other
@@ -138,9 +145,8 @@ impl NameKind {
 
 /// Returns whether a value looks generated, unlike a word, a path, a version or a list of flags.
 pub(super) fn is_token(value: &str) -> bool {
-    let is_allowed = |letter: char| letter.is_ascii_graphic() && !"\"'`:,;()[]{}<>\\|".contains(letter);
     if value.len() < TOKEN_BYTES_MIN
-        || !value.chars().all(is_allowed)
+        || !value.chars().all(is_token_char)
         || value.starts_with('-')
         || is_path(value)
     {
@@ -160,6 +166,25 @@ pub(super) fn is_token(value: &str) -> bool {
         || value.split(|letter: char| !letter.is_ascii_alphanumeric()).any(is_long)
 }
 
+/// Returns whether a part of a secret is worth hiding by itself, unlike a word, a number or the syntax around it.
+pub(super) fn is_telling_part(part: &str) -> bool {
+    let has = |test: fn(&u8) -> bool| part.as_bytes().iter().any(test);
+    let is_mixed = has(u8::is_ascii_alphabetic) && has(u8::is_ascii_digit);
+    let is_base64 = part.len() >= TOKEN_RUN_MIN && has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase);
+    part.len() >= PART_BYTES_MIN
+        && part.chars().all(is_token_char)
+        && !is_path(part)
+        && (is_mixed || is_base64)
+}
+
+/// Like [`is_token`], and more suspicious, for a value that the user has kept out of the system's own files.
+pub(super) fn may_be_token(value: &str) -> bool {
+    value.len() >= TOKEN_BYTES_MIN
+        && is_telling_part(value)
+        && !value.contains(['.', '/'])
+        && !value.starts_with('-')
+}
+
 pub(super) fn is_searchable(value: impl AsRef<[u8]>) -> bool {
     value.as_ref().len() >= SEARCHABLE_BYTES_MIN
 }
@@ -175,6 +200,10 @@ pub(super) fn is_common(value: &str) -> bool {
 /// Returns whether a value is a number that JSON or a log could hold for another reason.
 pub(super) fn is_number(value: &str) -> bool {
     value.parse::<u64>().is_ok()
+}
+
+fn is_token_char(letter: char) -> bool {
+    letter.is_ascii_graphic() && !"\"'`:,;()[]{}<>\\|".contains(letter)
 }
 
 fn is_plain_word(value: &str) -> bool {
@@ -229,6 +258,7 @@ mod tests {
             ("KEY", "hunter22", true),
             ("STRIPE", "sk_live_4eC39HqLyjWD", true),
             ("HOOK", "9f86d081884c7d659a2feaa0c55ad015", true),
+            ("VAULT_SECRET_ID", "6a174c20-f6de", true),
             ("sort_key", "created_at", false),
             ("max_token", "100000", false),
             ("token_ttl", "30min", false),

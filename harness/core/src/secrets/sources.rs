@@ -10,7 +10,7 @@ use walkdir::WalkDir;
 
 use super::placeholder;
 use super::registry::{Lifetime, Secret};
-use super::rules::{NameKind, is_token};
+use super::rules::{NameKind, is_telling_part, is_token, may_be_token};
 use super::scan;
 use crate::lab::procfs::status_field;
 
@@ -66,6 +66,21 @@ impl Marks {
             self.secret(name, value, Lifetime::Kept);
         }
         self.text(name, value);
+        // The address of a web hook is its credential. A part in lower case is more likely a commit.
+        if let Some((_, address)) = value.split_once("://") {
+            let parts = address.split(['/', '?', '&', '=']).skip(1).take(PARTS_MAX);
+            for part in parts.filter(|part| is_token(part) && part.contains(char::is_uppercase)) {
+                self.secret(&format!("{name}_TOKEN"), part, Lifetime::Kept);
+            }
+        }
+    }
+
+    /// Takes a variable of a file such as `.env`, or one that a compose file reads. People put secrets there under any name.
+    pub fn variable(&mut self, name: &str, value: &str) {
+        self.setting(name, value);
+        if NameKind::of(name) == NameKind::Other && may_be_token(value) {
+            self.secret(name, value, Lifetime::Kept);
+        }
     }
 
     /// Takes a text in which the credentials have names of their own. `name` is that of the whole.
@@ -188,12 +203,13 @@ impl Marks {
         let Some(bytes) = read_small(path) else { return };
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let Ok(text) = str::from_utf8(&bytes) else { return self.secret(&name, &bytes, Lifetime::Process) };
+        let text = text.trim_start_matches('\u{feff}');
         let first = self.secrets.len();
         if is_env_file(path) {
             for (name, value) in
                 text.lines().filter_map(|line| line.trim_start_matches("export ").split_once('='))
             {
-                self.setting(name.trim(), value.trim().trim_matches(['"', '\'']));
+                self.variable(name.trim(), value.trim().trim_matches(['"', '\'']));
             }
         } else {
             self.secret(&name, text.trim(), Lifetime::Process);
@@ -210,10 +226,9 @@ impl Marks {
         }
         let name = placeholder::variable_name(name);
         self.secrets.push(Secret { name: name.clone(), value: value.as_ref().to_vec(), lifetime });
-        // A program prints a key line by line, or only the token in `Bearer TOKEN`.
-        for word in
-            text.split_whitespace().filter(|word| word.len() < text.len() && is_token(word)).take(PARTS_MAX)
-        {
+        // A program prints a key line by line, or only the last part of `Bearer TOKEN` or `host:user:PASSWORD`.
+        let parts = text.split(|letter: char| letter.is_whitespace() || letter == ':');
+        for word in parts.filter(|word| word.len() < text.len() && is_telling_part(word)).take(PARTS_MAX) {
             self.secrets.push(Secret { name: name.clone(), value: word.into(), lifetime: Lifetime::Process });
         }
     }

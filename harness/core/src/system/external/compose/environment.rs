@@ -10,6 +10,7 @@ use super::env_file::Format;
 use super::project::Project;
 use super::values::{Object, flag, list, pairs, text};
 use super::variables::Pairs;
+use crate::secrets;
 use crate::system::printable;
 
 pub(super) struct Environment {
@@ -39,6 +40,11 @@ impl Environment {
         for entry in service.get("env_file").filter(|files| !files.is_null()).map(list).unwrap_or_default() {
             read_file(project, entry, &own, &mut values).context("env_file")?;
         }
+        secrets::mark(|marks| {
+            for (name, value) in &values {
+                marks.variable(name, value);
+            }
+        });
         values.append(&mut own);
         for name in &removed {
             values.remove(name);

@@ -12,6 +12,7 @@ use super::merge::Compose;
 use super::values::{Object, is_off, strings, text};
 use super::variables::Variables;
 use super::yaml::{self, Parsed};
+use crate::system::external::read_text;
 use crate::system::printable;
 
 pub(super) struct Project {
@@ -121,6 +122,10 @@ impl Project {
                 if self.files.overrides.is_empty() { String::new() } else { printable(&alone) }
             );
         };
+        self.variables.note_mentioned(&self.files.text);
+        for text in self.files.overrides.iter().filter_map(|path| read_text(path).ok()) {
+            self.variables.note_mentioned(&text);
+        }
         let document = compose.merge(&self.files, &self.variables)?;
         self.choose_name(&document["name"])?;
         self.top = top_level(document)?;

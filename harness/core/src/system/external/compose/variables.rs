@@ -81,6 +81,13 @@ impl Variables {
         self.used.borrow_mut().insert(name.to_owned());
     }
 
+    /// Notes the variables in a file in which Docker replaces them.
+    pub(super) fn note_mentioned(&self, text: &str) {
+        for rest in text.split('$').skip(1).map(|rest| rest.trim_start_matches('{')) {
+            self.looked_up.borrow_mut().insert(rest[..name_length(rest)].to_owned());
+        }
+    }
+
     pub(super) fn note_unset(&self, name: &str) {
         self.unset.borrow_mut().insert(name.to_owned());
     }
@@ -118,7 +125,7 @@ impl Variables {
         }
         for name in self.looked_up.borrow().iter().chain(self.from_files.keys()) {
             if let Some(value) = value_of(name) {
-                marks.setting(name, &value);
+                marks.variable(name, &value);
             }
         }
     }
