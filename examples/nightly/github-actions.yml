@@ -55,7 +55,10 @@ jobs:
         if: always()
         with:
           name: shard-${{ matrix.shard }}
-          path: ordeal-nightly
+          # If the job was killed, work/ has runs whose secrets were not masked yet.
+          path: |
+            ordeal-nightly
+            !ordeal-nightly/work
           retention-days: 1
           overwrite: true
 
