@@ -5,6 +5,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -44,16 +45,26 @@ impl LocalCluster {
     /// # Errors
     /// If its description cannot be read.
     pub fn find(dir: &Path) -> io::Result<Option<LocalCluster>> {
-        let file = match File::open(dir.join(FILE)) {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+        let path = dir.join(FILE);
+        loop {
+            let file = match File::open(&path) {
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+                    return Ok(None);
+                }
+                file => file?,
+            };
+            match file.try_lock_shared() {
+                Ok(()) => {}
+                Err(TryLockError::WouldBlock) => {
+                    return Ok(Some(serde_json::from_reader(io::BufReader::new(file))?));
+                }
+                Err(TryLockError::Error(error)) => return Err(error),
+            }
+            // A running cluster unlocks a description too, once it has published the next one.
+            let inode = file.metadata()?.ino();
+            if path.metadata().is_ok_and(|current| current.ino() == inode) {
                 return Ok(None);
             }
-            file => file?,
-        };
-        match file.try_lock_shared() {
-            Ok(()) => Ok(None),
-            Err(TryLockError::WouldBlock) => Ok(Some(serde_json::from_reader(io::BufReader::new(file))?)),
-            Err(TryLockError::Error(error)) => Err(error),
         }
     }
 
@@ -68,5 +79,30 @@ impl LocalCluster {
         file.write_all(&serde_json::to_vec(self)?)?;
         fs::rename(temporary, dir.join(FILE))?;
         Ok(file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_is_found_while_it_publishes_again_and_not_after_its_end() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let publish = || LocalCluster::default().publish(dir.path()).expect("a description");
+        let is_found = || LocalCluster::find(dir.path()).expect("a readable description").is_some();
+        let mut published = publish();
+        std::thread::scope(|scope| {
+            let publisher = scope.spawn(|| {
+                for _ in 0..5_000 {
+                    published = publish();
+                }
+            });
+            while !publisher.is_finished() {
+                assert!(is_found());
+            }
+        });
+        drop(published);
+        assert!(!is_found());
     }
 }
