@@ -1,4 +1,4 @@
-//! A node's settings, validated before any file or socket is opened.
+//! A node's settings, validated before any file is written or any socket is opened.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -149,8 +149,9 @@ impl NodeConfig {
         range("--groups", u64::from(self.groups), 1, u64::from(GROUPS_MAX))?;
         range("--shards", u64::from(self.shards), 1, u64::from(SHARDS_MAX))?;
         if let Some(replicas) = self.replicas {
-            // A joining node may list only itself.
-            let max = if self.join { MEMBERS_MAX as u64 } else { self.members.len() as u64 };
+            // Only a first start places replicas on the members. The cluster may have shrunk since.
+            let is_founding = !self.join && matches!(storage::recorded_first_members(&self.dir), Ok(None));
+            let max = if is_founding { self.members.len() as u64 } else { MEMBERS_MAX as u64 };
             range("--replicas", u64::from(replicas), 1, max)?;
         }
         if let Some(changes) = self.kept_changes {
