@@ -41,7 +41,7 @@ impl FromStr for Joining {
 }
 
 /// The groups to create, with their nodes.
-type NewGroups = BTreeMap<GroupId, BTreeSet<NodeId>>;
+pub(super) type NewGroups = BTreeMap<GroupId, BTreeSet<NodeId>>;
 
 /// Separates new from rejoining groups.
 ///
@@ -80,8 +80,8 @@ mod tests {
         assert_eq!(parse("g3"), Ok(Joining { group: GroupId(3), nodes: None }));
         assert_eq!(parse("g3="), Err("no nodes are named for g3: `g3=n4,n5,n6`".to_owned()));
         assert_eq!(parse("g3=n4,n5,n4"), Err("n4 is named twice for g3".to_owned()));
-        let many: Vec<String> = (1..=16).map(|node| format!("n{node}")).collect();
-        let message = "16 nodes are named for g3, the limit is 15".to_owned();
+        let many: Vec<String> = (1..=18).map(|node| format!("n{node}")).collect();
+        let message = "18 nodes are named for g3, the limit is 17".to_owned();
         assert_eq!(parse(&format!("g3={}", many.join(","))), Err(message));
         for invalid in ["", "g", "3=n4", "g3=4", "g3=n4,", "g3=n4;n5"] {
             assert!(parse(invalid).is_err(), "{invalid}");

@@ -135,6 +135,13 @@ pub enum MemberChange {
         /// The node.
         node: NodeId,
     },
+    /// Remove a voter and promote a learner in one change, once that has caught up.
+    Replace {
+        /// The voter.
+        old: NodeId,
+        /// The learner.
+        new: NodeId,
+    },
 }
 
 /// How fresh a read must be.

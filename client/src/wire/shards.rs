@@ -16,8 +16,8 @@ pub use crate::compat::shards::*;
 pub const SHARDS_MAX: u32 = 4_096;
 /// Maximum data groups, including leaving ones. Each costs every node a heartbeat and a file.
 pub const GROUPS_MAX: u32 = 64;
-/// Maximum members of a group, including learners.
-pub const MEMBERS_MAX: usize = 15;
+/// Maximum members of a group, including learners: sixteen nodes, and one that is replacing another.
+pub const MEMBERS_MAX: usize = 17;
 /// The longest address: a name of 253 bytes, a colon, a port.
 pub const ADDRESS_BYTES_MAX: usize = 253 + 1 + 5;
 

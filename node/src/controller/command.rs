@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 /// Version of the encoding, and of the effect: the first byte of every command.
 pub const COMMAND_VERSION: u8 = 1;
 
-/// Size of the largest command, about 280 KB: creating the maximum number of groups with the maximum number
+/// Size of the largest command, about 320 KB: creating the maximum number of groups with the maximum number
 /// of members.
 pub const COMMAND_BYTES_MAX: usize = 64 + GROUPS_MAX as usize * (16 + MEMBERS_MAX * (ADDRESS_BYTES_MAX + 36));
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ordeal_client::wire::{GroupId, MemberChange, NodeId, RefusalReason, Reply};
 
-use super::config::EngineConfig;
+use super::config::{CONTROLLER, EngineConfig};
 use super::groups::Groups;
 use super::io::{ClientKey, Output};
 use super::node::Engine;
@@ -71,7 +71,12 @@ impl Engine {
         {
             *logged = logged_address(&self.groups, node).unwrap_or_default();
         }
-        self.refresh_members()
+        let changed = self.refresh_members();
+        if !changed {
+            // The handshake also names the members of each group.
+            self.outputs.push_back(Output::Welcome);
+        }
+        changed
     }
 
     fn refresh_members(&mut self) -> bool {
@@ -103,11 +108,12 @@ impl Engine {
         if let Some(refusal) = self.groups.get(group).and_then(|group| self.refusal_when_full(&group.raft)) {
             return Err(refusal);
         }
-        let member = self.groups.get_mut(group).ok_or_else(|| no_such(group))?;
+        let Some(member) = self.groups.get_mut(group) else { return Err(self.unknown_group(group)) };
         let change = match change {
             MemberChange::Add { node, address } => Change::Add { node, address },
             MemberChange::AddLearner { node, address } => Change::AddLearner { node, address },
             MemberChange::Remove { node } => Change::Remove { node },
+            MemberChange::Replace { old, new } => Change::Replace { old, new },
         };
         check_majority(&mut member.raft, &self.config, &change).map_err(Reply::Refused)?;
         Err(match member.raft.change_members(&change) {
@@ -126,7 +132,7 @@ impl Engine {
     }
 
     pub(super) fn transfer(&mut self, group: GroupId, to: Option<NodeId>) -> Reply {
-        let Some(member) = self.groups.get_mut(group) else { return no_such(group) };
+        let Some(member) = self.groups.get_mut(group) else { return self.unknown_group(group) };
         let to = match member.raft.check_transfer(to) {
             Ok(to) => to,
             Err(NotReady::Undecided) => return Reply::Refused(RefusalReason::Busy),
@@ -143,12 +149,21 @@ impl Engine {
             Err(error @ TransferError::NoHeir) => Reply::Refused(RefusalReason::invalid(error.to_string())),
         }
     }
+
+    /// Only the controller's leader is sure that a group does not exist. Any other node may not have heard of it yet.
+    fn unknown_group(&self, group: GroupId) -> Reply {
+        if self.groups[CONTROLLER].leads() {
+            return Reply::Refused(RefusalReason::invalid(format!("there is no group {group}")));
+        }
+        self.moves.elsewhere(group)
+    }
 }
 
 /// Refuses a change that could leave the group without a majority.
 fn check_majority(raft: &mut Raft, config: &EngineConfig, change: &Change) -> Result<(), RefusalReason> {
     let (node, checked) = match change {
         Change::Remove { node } => (node, raft.check_removal(*node)),
+        Change::Replace { old, new } => (old, raft.check_replacement(*old, *new)),
         Change::Add { node, address } if is_new_address(raft, config, *node, address) => {
             (node, raft.check_new_address(*node))
         }
@@ -170,8 +185,4 @@ fn is_new_address(raft: &Raft, config: &EngineConfig, node: NodeId, address: &st
 
 fn logged_address(groups: &Groups, node: NodeId) -> Option<String> {
     groups.iter().find_map(|group| group.raft.membership().addresses().get(&node).cloned())
-}
-
-fn no_such(group: GroupId) -> Reply {
-    Reply::Refused(RefusalReason::invalid(format!("there is no group {group}")))
 }

@@ -164,7 +164,14 @@ impl Raft {
             return Err(ChangeError::Busy);
         }
         let next = latest.begin(change)?;
-        if matches!(change, Change::Remove { .. }) && !self.can_reach_quorum_of(&next) {
+        if let Change::Replace { new, .. } = *change
+            && !self.has_caught_up(new)
+        {
+            return Ok(ChangeStatus::UnderWay);
+        }
+        if matches!(change, Change::Remove { .. } | Change::Replace { .. })
+            && !self.can_reach_quorum_of(&next)
+        {
             return Err(ChangeError::Busy);
         }
         self.append_membership(next);
@@ -180,7 +187,7 @@ impl Raft {
 
     /// Takes the next step of a change once the previous one is committed.
     pub(super) fn advance_membership(&mut self) {
-        let State::Leader(leader) = &self.state else { return };
+        let State::Leader(_) = self.state else { return };
         let latest = self.memberships.latest();
         if self.memberships.latest_index() > self.commit || !self.committed_own_term() {
             return;
@@ -199,11 +206,7 @@ impl Raft {
         if !latest.is_voter(self.config.id) {
             return self.leave();
         }
-        let last = self.log.last().index;
-        let ready = |node: &NodeId| {
-            leader.followers.get(node).is_some_and(|follower| self.is_caught_up(follower, last))
-        };
-        let caught_up: Vec<NodeId> = latest.to_promote().filter(ready).collect();
+        let caught_up: Vec<NodeId> = latest.to_promote().filter(|&node| self.has_caught_up(node)).collect();
         if !caught_up.is_empty() {
             let next = latest.promoting(&caught_up);
             self.append_membership(next);
@@ -213,7 +216,10 @@ impl Raft {
     /// Whether a learner can be promoted without stalling commits (thesis §4.2.1). It must be close to the
     /// end of the log and must not need a snapshot. It must also hold the latest configuration, which shows that it
     /// was alive after the promotion was requested.
-    fn is_caught_up(&self, follower: &Progress, last: Index) -> bool {
+    pub(super) fn has_caught_up(&self, node: NodeId) -> bool {
+        let State::Leader(leader) = &self.state else { return false };
+        let Some(follower) = leader.followers.get(&node) else { return false };
+        let last = self.log.last().index;
         matches!(follower.mode, Mode::Replicate { .. })
             && follower.match_index + 1 >= self.log.first()
             && follower.match_index + self.config.promotion_lag_entries >= last

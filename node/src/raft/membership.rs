@@ -1,7 +1,7 @@
 //! A group's configuration (§6, thesis chapter 4), which takes effect as soon as it is in the log.
 //!
 //! ```text
-//!    stable C_old ──▶ joint C_old,new ──▶ stable C_new        a voter comes or goes
+//!    stable C_old ──▶ joint C_old,new ──▶ stable C_new        a voter comes, goes or is replaced
 //!    stable       ──▶ stable                                  a learner comes or goes, an address changes
 //! ```
 //!
@@ -57,6 +57,13 @@ pub enum Change {
         /// The node.
         node: NodeId,
     },
+    /// Removes a voter and promotes a learner in one joint configuration. It begins only once the learner has caught up.
+    Replace {
+        /// The voter.
+        old: NodeId,
+        /// The learner.
+        new: NodeId,
+    },
 }
 
 /// Why a change is invalid in the current configuration.
@@ -68,6 +75,9 @@ pub enum InvalidChange {
     /// A voter must be removed before it can become a learner.
     #[error("{0} is a voter")]
     IsVoter(NodeId),
+    /// The nodes of a replacement are not a voter and a learner.
+    #[error("only a learner can replace a voter")]
+    NoReplacement,
     /// More than [`MEMBERS_MAX`].
     #[error("a group has at most {MEMBERS_MAX} members")]
     TooMany,
@@ -173,6 +183,9 @@ impl Membership {
                 self.learners.get(node) == Some(&false) && self.is_at(*node, address)
             }
             Change::Remove { node } => !self.voters.contains(node) && !self.learners.contains_key(node),
+            Change::Replace { old, new } => {
+                self.voters.contains(new) && self.fulfils(&Change::Remove { node: *old })
+            }
         }
     }
 
@@ -182,7 +195,7 @@ impl Membership {
             Change::Add { node, address } => {
                 self.learners.get(node) == Some(&true) && self.is_at(*node, address)
             }
-            Change::AddLearner { .. } | Change::Remove { .. } => false,
+            Change::AddLearner { .. } | Change::Remove { .. } | Change::Replace { .. } => false,
         }
     }
 
@@ -217,6 +230,13 @@ impl Membership {
             Change::Remove { node } => {
                 next.learners.remove(node);
                 next.addresses.remove(node);
+            }
+            Change::Replace { old, new } => {
+                if !next.voters.remove(old) || next.learners.remove(new).is_none() {
+                    return Err(InvalidChange::NoReplacement);
+                }
+                next.voters.insert(*new);
+                next.outgoing.clone_from(&self.voters);
             }
         }
         Ok(next)
@@ -335,9 +355,9 @@ mod tests {
         assert_eq!(of(&[1]).begin(&add(0)), Err(InvalidChange::Zero));
         let long_address = Change::Add { node: NodeId(2), address: "x".repeat(ADDRESS_BYTES_MAX + 1) };
         assert_eq!(of(&[1]).begin(&long_address), Err(InvalidChange::Address));
-        let many: Vec<u32> = (1..=15).collect();
-        assert_eq!(of(&many).begin(&add(16)), Err(InvalidChange::TooMany));
-        assert!(of(&many).begin(&add(15)).is_ok(), "an existing member does not count against the limit");
+        let many: Vec<u32> = (1..=17).collect();
+        assert_eq!(of(&many).begin(&add(18)), Err(InvalidChange::TooMany));
+        assert!(of(&many).begin(&add(17)).is_ok(), "an existing member does not count against the limit");
     }
 
     #[test]
@@ -349,7 +369,7 @@ mod tests {
         nowhere.addresses.remove(&NodeId(1));
         let mut stray_address = sound;
         stray_address.addresses.insert(NodeId(7), String::new());
-        let many = (1..=16).collect::<Vec<u32>>();
+        let many = (1..=18).collect::<Vec<u32>>();
         for invalid in [both, nowhere, stray_address, of(&[]), of(&[0]), of(&many)] {
             assert!(!invalid.is_sound(), "{invalid}");
         }

@@ -68,6 +68,16 @@ impl Raft {
         self.ready_voters(Some(node), &remaining, majority(remaining.len())).map(drop)
     }
 
+    /// Checks that the voters have a majority once `new` has replaced `old`. The change waits for `new` to catch up,
+    /// and so does the check.
+    pub(crate) fn check_replacement(&mut self, old: NodeId, new: NodeId) -> Result<(), NotReady> {
+        let mut voters = self.membership().voters().clone();
+        if !voters.remove(&old) || !voters.insert(new) || !self.has_caught_up(new) {
+            return Ok(());
+        }
+        self.ready_voters(Some(old), &voters, majority(voters.len())).map(drop)
+    }
+
     /// Checks that the group keeps its majority if a new address of `node` turns out to be wrong. A group of one or
     /// two voters never would, and is not checked.
     pub(crate) fn check_new_address(&mut self, node: NodeId) -> Result<(), NotReady> {

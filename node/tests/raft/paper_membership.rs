@@ -72,6 +72,27 @@ fn entries_need_a_majority_of_both_halves() {
     assert_eq!(member.status().commit, 3);
 }
 
+/// A group never has both nodes of a replacement as voters, nor a voter that lacks the log.
+#[test]
+fn a_learner_replaces_a_voter_in_one_change_once_it_has_caught_up() {
+    let mut member = leader(1);
+    let replace = Change::Replace { old: n(1), new: n(2) };
+    assert_eq!(change(&mut member, &replace), Err(InvalidChange::NoReplacement.into()));
+    change(&mut member, &Change::AddLearner { node: n(2), address: "n2:1".to_owned() }).expect("a change");
+    member.flush();
+    assert_eq!(change(&mut member, &replace), Ok(ChangeStatus::UnderWay));
+    assert_eq!(member.status().last.index, 2, "n2 has not caught up");
+    member.step(n(2), matched(2, 2));
+    assert_eq!(change(&mut member, &replace), Ok(ChangeStatus::UnderWay));
+    member.flush();
+    assert_eq!((members(&member).as_str(), member.status().commit), ("n2 (from n1)", 2));
+    for index in [3, 4] {
+        member.step(n(2), matched(2, index));
+        member.flush();
+    }
+    assert_eq!((members(&member).as_str(), member.status().role), ("n2", Role::Follower));
+}
+
 /// The same for elections.
 #[test]
 fn leaders_need_a_majority_of_both_halves() {
@@ -509,7 +530,7 @@ fn an_invalid_configuration_is_rejected() {
     else {
         panic!("expected InstallSnapshot")
     };
-    let membership = voters(16).into();
+    let membership = voters(18).into();
     member.step(n(2), Message::InstallSnapshot { term, last, membership, total_bytes, offset, data });
     assert_eq!((member.flush().len(), member.terms().len()), (0, 0));
 }
