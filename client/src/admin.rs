@@ -6,22 +6,19 @@ use std::time::{Duration, Instant};
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::retry::{RetryState, Stop, Target};
+use crate::shards::CONTROLLER;
 use crate::wire::{GroupId, MemberChange, NodeId, Reply, RequestBody};
 
 /// How long a request may take before its delay is reported.
 const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
 impl Client {
-    /// The cluster's groups, by ascending id.
+    /// The cluster's groups, by ascending id: the controller's, and the data groups that have not left.
     ///
     /// # Errors
-    /// If no node answers.
+    /// If the controller does not answer.
     pub fn groups(&mut self) -> Result<Vec<GroupId>, ClientError> {
-        let mut retry = RetryState::new(Instant::now(), self.deadline);
-        match self.caller.shard(&mut retry, b"") {
-            Ok(_) => Ok(self.caller.router.groups()),
-            Err(stop) => Err(retry.error(stop, Instant::now())),
-        }
+        Ok([CONTROLLER].into_iter().chain(self.configuration(None)?.groups.into_keys()).collect())
     }
 
     /// Changes a group's membership and waits for completion. Returns the leader that confirmed it.

@@ -12,6 +12,7 @@
 //! router    picks a node           retry     deadlines and backoff
 //! classify  interprets replies     health    probes every shard
 //! list      pages of keys          backup    online backups
+//! survey    finds the members      topology  plans changes of members
 //! ```
 
 mod admin;
@@ -38,8 +39,10 @@ mod retry;
 mod router;
 mod shards;
 pub mod size;
+mod survey;
 mod table;
 pub mod tls;
+mod topology;
 mod watch;
 pub mod wire;
 

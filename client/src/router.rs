@@ -100,11 +100,6 @@ impl Router {
         known.map_or(0, |owner| owner.epoch)
     }
 
-    /// All groups, the controller's among them.
-    pub(crate) fn groups(&self) -> Vec<GroupId> {
-        self.groups.keys().copied().collect()
-    }
-
     /// Records a shard's new owner. Returns whether its epoch is newer.
     pub(crate) fn moved(&mut self, shard: ShardId, to: Owner) -> bool {
         let known = usize::try_from(shard.0).ok().and_then(|shard| self.owners.get_mut(shard));
@@ -166,13 +161,13 @@ impl Router {
     }
 
     /// For a group that is not on every node, the member after the one that last replied `NotLeader`, which
-    /// may be partitioned.
+    /// may be partitioned. After the last member there is none, so that other nodes get a turn: the group may have
+    /// new members.
     pub(crate) fn member(&self, group: GroupId, now: Instant) -> Option<Destination> {
         let members = self.groups.get(&group).filter(|_| self.is_on_subset(group))?;
         let last_not_leader = self.last_not_leader.get(&group);
         let next = members.iter().position(|node| Some(node) == last_not_leader).map_or(0, |at| at + 1);
-        let (before, after) = members.split_at(next);
-        let mut destinations = after.iter().chain(before).filter_map(|&node| self.destination_of(node));
+        let mut destinations = members[next..].iter().filter_map(|&node| self.destination_of(node));
         destinations.find(|destination| !self.is_in_cooldown(&destination.address, now))
     }
 
@@ -285,10 +280,15 @@ impl Router {
         Some(Destination { address: address.clone(), node: Some(node) })
     }
 
-    /// All endpoints in order, then the remaining members.
+    /// All endpoints in order, then the remaining members. If no endpoint answers, the cluster may have moved to other
+    /// nodes, so those with a configured address follow.
     pub(crate) fn destinations(&self) -> Vec<Destination> {
         let mut destinations: Vec<Destination> = self.endpoints.iter().map(Endpoint::destination).collect();
-        for destination in self.members.keys().filter_map(|&node| self.destination_of(node)) {
+        let mut nodes: Vec<NodeId> = self.members.keys().copied().collect();
+        if self.endpoints.iter().all(|endpoint| endpoint.is_silent) {
+            nodes.extend(self.dial.keys());
+        }
+        for destination in nodes.into_iter().filter_map(|node| self.destination_of(node)) {
             if destinations
                 .iter()
                 .all(|known| known.address != destination.address && known.node != destination.node)

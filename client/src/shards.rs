@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use crate::client::{Client, status};
 use crate::error::ClientError;
 use crate::retry::{RetryState, Stop, Target, WATCH_TIME};
+use crate::survey::freshest_groups;
 use crate::wire::{
-    AdminChange, CommandId, Configuration, Decision, GroupId, GroupStatus, Members, NodeId, NodeStatus,
-    Reply, RequestBody, RoleName,
+    AdminChange, CommandId, Configuration, Decision, GroupId, Members, NodeId, NodeStatus, Reply, RequestBody,
 };
 
 /// The group of the controller.
@@ -23,8 +23,12 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// A message if no node knows the group or a member is unreachable.
 pub fn members_of(nodes: &[String], group: GroupId) -> Result<Members, String> {
-    let answered = statuses_of(nodes);
-    let members = known_members(&answered, group);
+    members_among(&statuses_of(nodes), group)
+}
+
+/// Like [`members_of`], for the nodes that have `answered`.
+pub(crate) fn members_among(answered: &[NodeStatus], group: GroupId) -> Result<Members, String> {
+    let members = known_members(answered, group);
     if members.is_empty() {
         return Err(format!("no node that answers has a member of {group}"));
     }
@@ -43,8 +47,15 @@ pub fn creation(
     nodes: &[String],
     groups: &BTreeMap<GroupId, BTreeSet<NodeId>>,
 ) -> Result<AdminChange, String> {
-    let answered = statuses_of(nodes);
-    let cluster = known_members(&answered, CONTROLLER);
+    creation_among(&statuses_of(nodes), groups)
+}
+
+/// Like [`creation`], for the nodes that have `answered`.
+pub(crate) fn creation_among(
+    answered: &[NodeStatus],
+    groups: &BTreeMap<GroupId, BTreeSet<NodeId>>,
+) -> Result<AdminChange, String> {
+    let cluster = known_members(answered, CONTROLLER);
     let mut created = BTreeMap::new();
     let mut directories = BTreeMap::new();
     for (&group, named) in groups {
@@ -75,10 +86,8 @@ fn statuses_of(nodes: &[String]) -> Vec<NodeStatus> {
 
 /// A group's members according to its most up-to-date replica; empty if there is none.
 fn known_members(answered: &[NodeStatus], group: GroupId) -> Members {
-    let of_group = answered.iter().flat_map(|node| &node.groups).filter(|replica| replica.group == group);
-    let freshness = |replica: &&GroupStatus| (replica.role == RoleName::Leader, replica.term, replica.commit);
-    of_group
-        .max_by_key(freshness)
+    freshest_groups(answered)
+        .get(&group)
         .map(|replica| replica.members.iter().cloned().collect())
         .unwrap_or_default()
 }

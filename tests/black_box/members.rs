@@ -144,14 +144,14 @@ fn after_a_failover_only_the_dead_node_can_be_removed() {
     assert_eq!(cluster.listed("voters"), [r#"["n2","n3"]"#; 3]);
     cluster.put_many(2, 3);
 
-    // Without a majority there is no leader to refuse, so the command says what it waits for.
+    // Without a majority nothing can change, so the command says what it waits for.
     drop(cluster.nodes.remove(&3));
     wait_until("n2 has no leader", || cluster.listed("leader") == ["null"; 3]);
     let mut command = ordeal(["kv", "member", "remove", "n3", "--endpoints", &cluster.endpoints]);
     let mut waiting = ChildGuard(command.stderr(Stdio::piped()).spawn().expect("a command"));
     let mut line = String::new();
     BufReader::new(waiting.0.stderr.as_mut().expect("its output")).read_line(&mut line).expect("a line");
-    assert!(line.starts_with("g1: waiting until n3 is not a member ("), "{line}");
+    assert!(line.starts_with("g0: waiting until it has a majority (n3 is unreachable)"), "{line}");
 }
 
 #[test]

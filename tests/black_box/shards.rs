@@ -87,8 +87,10 @@ fn a_group_leaves_and_joins_again_and_every_key_is_still_there() {
             assert_eq!(read.stdout, format!("{number}\n"));
         }
     };
-    let left = cluster.kv(&["groups", "leave", "g1", "--json"]).exits(0).stdout;
-    assert_eq!(json(&left)["what"], "4 shards moved", "{left}");
+    for what in ["4 shards moved", "no shard had to move"] {
+        let left = cluster.kv(&["groups", "leave", "g1", "--json"]).exits(0).stdout;
+        assert_eq!(json(&left)["what"], what, "{left}");
+    }
     let shown = json(&cluster.kv(&["shards", "show", "--json"]).exits(0).stdout);
     let owners = shown["owners"].as_array().expect("owners");
     assert!(owners.iter().all(|owner| owner["group"] == "g2"), "{shown}");
@@ -163,14 +165,14 @@ fn an_invalid_group_is_not_created() {
     ] {
         six.cluster.kv(words).exits(5).reports_error(names);
     }
-    let nodes: Vec<String> = (1..=16).map(|node| format!("n{node}")).collect();
+    let nodes: Vec<String> = (1..=18).map(|node| format!("n{node}")).collect();
     let large = format!("g3={}", nodes.join(","));
     for (words, names) in [
         (&["g3=n4,n5,n4"][..], "n4 is named twice for g3"),
         (&["g3="], "no nodes are named for g3"),
         (&["g3=n4", "g3=n5"], "g3 is named twice"),
         (&["g3=n4", "g1"], "cannot create g3 and rejoin g1"),
-        (&[&large], "16 nodes are named for g3, the limit is 15"),
+        (&[&large], "18 nodes are named for g3, the limit is 17"),
     ] {
         let refused = six.cluster.kv(&[&["groups", "join"], words].concat()).exits(2);
         assert!(refused.stderr.contains(names), "{}", refused.stderr);
@@ -195,7 +197,7 @@ fn invalid_changes_are_refused_and_have_no_effect() {
         (&["shards", "show", "--number", "99"], "there is no such configuration"),
         (&["groups", "leave", "g1", "g2"], "no group would be left to own the shards"),
         (&["groups", "leave", "g7"], "there is no g7"),
-        (&["groups", "join", "g1"], "g1 has joined already"),
+        (&["groups", "join", "g1=n1,n2"], "g1 has joined already"),
         (&["groups", "join", "g9"], "no node that answers has a member of g9"),
     ] {
         cluster.kv(words).exits(5).reports_error(names);

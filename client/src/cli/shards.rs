@@ -1,5 +1,6 @@
 //! `ordeal kv shards` and `ordeal kv groups`. A change is conditional on the configuration that was read, so
 //! concurrent administrators cannot overwrite each other. The command then waits for the migrations.
+//! A join or a leave that was made before only waits, so an interrupted command can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -9,15 +10,17 @@ use serde_json::json;
 
 use super::bar::bar;
 use super::configuration::{as_json, as_text, members_as_json};
-use super::joining::{Joining, split_new_and_rejoining};
+use super::joining::{Joining, NewGroups, split_new_and_rejoining};
 use super::outcome::{Printer, line_without_key, outcome_of};
-use super::{Exit, STATUS_TIMEOUT_DEFAULT, with_codes};
-use crate::client::{Client, welcome};
+use super::{Exit, planning, with_codes};
+use crate::client::Client;
 use crate::config::{ClientConfig, DEADLINE_DEFAULT, Prefer};
 use crate::error::ClientError;
-use crate::shards::{creation, members_of};
+use crate::shards::{creation_among, members_among};
+use crate::survey::{Survey, SurveyError};
 use crate::table::align;
-use crate::wire::{AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, RejectReason, ShardId};
+use crate::topology::{GroupState, Refusal};
+use crate::wire::{AdminChange, CommandId, Configuration, Decision, GroupId, RejectReason, ShardId};
 
 /// Default timeout for a change's migrations. A group exports about 980 MB per minute.
 const MOVES_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
@@ -103,7 +106,7 @@ Examples:
   ordeal kv groups list --endpoints 127.0.0.1:7101
   ordeal kv groups list --json --endpoints 127.0.0.1:7101"))]
     List,
-    /// Create or rejoin groups, and wait for the shards to be rebalanced
+    /// Create or rejoin groups, and wait for the shards to be rebalanced; safe to repeat
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv groups join g2=n4,n5,n6 --endpoints 127.0.0.1:7101
@@ -121,7 +124,7 @@ Add nodes to the cluster first with `ordeal kv member add --group g0`, which giv
         #[arg(long)]
         no_wait: bool,
     },
-    /// Move these groups' shards to the others, and wait for completion
+    /// Move these groups' shards to the others, and wait for completion; safe to repeat
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv groups leave g2 --endpoints 127.0.0.1:7101
@@ -194,10 +197,7 @@ pub(super) fn groups(
     match &args.command {
         GroupsCommand::List => admin.list(),
         GroupsCommand::Join { groups, no_wait } => admin.join(groups, *no_wait),
-        GroupsCommand::Leave { groups, no_wait } => {
-            let leaving: BTreeSet<GroupId> = groups.iter().copied().collect();
-            admin.change(&AdminChange::Leave(leaving), *no_wait)
-        }
+        GroupsCommand::Leave { groups, no_wait } => admin.leave(groups, *no_wait),
     }
 }
 
@@ -307,13 +307,14 @@ impl<'a, 'p> AdminContext<'a, 'p> {
             }
             Err(error) => return self.failed(&error),
         };
+        self.wait(number, change, no_wait)
+    }
+
+    /// Waits for the migrations of configuration `number`, which has the change.
+    fn wait(&mut self, number: u64, change: &AdminChange, no_wait: bool) -> Exit {
         if no_wait {
             return self.done(number, "requested, not waiting");
         }
-        self.wait(number, change)
-    }
-
-    fn wait(&mut self, number: u64, change: &AdminChange) -> Exit {
         let mut now = match self.client().configuration(Some(number)) {
             Ok(configuration) => configuration,
             Err(error) => return self.progress_unknown(number, &error),
@@ -359,6 +360,9 @@ impl<'a, 'p> AdminContext<'a, 'p> {
                 let message = format!("{shard} was moved elsewhere by a later change");
                 self.not_done(&message, "see: ordeal kv shards show")
             }
+            AdminChange::Leave(groups) if groups.iter().any(|group| now.groups.contains_key(group)) => {
+                self.not_done("a later change has kept a group from leaving", "see: ordeal kv groups list")
+            }
             AdminChange::CancelMove { shard } => {
                 let owner =
                     now.owner(*shard).map_or_else(String::new, |owner| format!(" in {}", owner.group));
@@ -376,19 +380,52 @@ impl<'a, 'p> AdminContext<'a, 'p> {
             Ok(sorted) => sorted,
             Err((message, hint)) => return self.printer.usage(&message, hint),
         };
-        let welcomes =
-            self.endpoints.iter().filter_map(|endpoint| welcome(endpoint, STATUS_TIMEOUT_DEFAULT).ok());
-        let addresses: BTreeMap<NodeId, String> = welcomes.flat_map(|welcome| welcome.members).collect();
-        let all: Vec<String> = addresses.into_values().collect();
+        let survey = match self.survey() {
+            Ok(survey) => survey,
+            Err(exit) => return exit,
+        };
+        if have_joined(&survey, &created, &rejoining) {
+            return self.wait(survey.configuration.number, &AdminChange::Join([].into()), no_wait);
+        }
         let change = if rejoining.is_empty() {
-            creation(&all, &created)
+            creation_among(&survey.statuses, &created)
         } else {
-            let members = rejoining.iter().map(|&group| Ok((group, members_of(&all, group)?)));
-            members.collect::<Result<_, String>>().map(AdminChange::Join)
+            rejoin(&survey, &rejoining)
         };
         match change {
             Ok(change) => self.change(&change, no_wait),
             Err(message) => self.not_done(&message, "see: ordeal kv member list"),
+        }
+    }
+
+    fn leave(&mut self, groups: &[GroupId], no_wait: bool) -> Exit {
+        let survey = match self.survey() {
+            Ok(survey) => survey,
+            Err(exit) => return exit,
+        };
+        // The controller refuses a group that has never existed.
+        let mut to_leave: BTreeSet<GroupId> = groups.iter().copied().collect();
+        to_leave.retain(|id| {
+            survey.topology.groups.get(id).is_none_or(|group| group.state == GroupState::Active)
+        });
+        if to_leave.is_empty() {
+            let made = AdminChange::Leave(groups.iter().copied().collect());
+            return self.wait(survey.configuration.number, &made, no_wait);
+        }
+        self.change(&AdminChange::Leave(to_leave), no_wait)
+    }
+
+    /// Surveys a cluster whose shards can be rebalanced. A migration that one of its groups cannot finish may block the
+    /// shard's writes.
+    fn survey(&mut self) -> Result<Survey, Exit> {
+        let timeout = self.until.saturating_duration_since(Instant::now());
+        let check = |survey: &Survey| survey.topology.check_migrations();
+        match planning::plan(&self.endpoints, None, timeout, self.printer, check) {
+            Ok(((), survey)) => Ok(survey),
+            Err(SurveyError::Client(error)) => Err(self.failed(&error)),
+            Err(SurveyError::Refused(refusal)) => {
+                Err(self.not_done(&refusal.to_string(), &planning::hint(&refusal)))
+            }
         }
     }
 
@@ -435,6 +472,27 @@ impl<'a, 'p> AdminContext<'a, 'p> {
         }
         self.printer.diagnostic(&format!("error: {}: {message}\nhint: {hint}", self.command), exit)
     }
+}
+
+/// Whether all these groups are in the cluster, the created ones with the named nodes.
+fn have_joined(survey: &Survey, created: &NewGroups, rejoining: &BTreeSet<GroupId>) -> bool {
+    let active = survey.topology.data_groups(GroupState::Active);
+    let joined =
+        active.filter(|(id, group)| rejoining.contains(id) || created.get(id) == Some(&group.voters));
+    joined.count() == created.len() + rejoining.len()
+}
+
+/// Builds the command that lets groups rejoin. A removed node would never hear of the shards that it gets.
+fn rejoin(survey: &Survey, groups: &BTreeSet<GroupId>) -> Result<AdminChange, String> {
+    let mut joining = BTreeMap::new();
+    for &group in groups {
+        let members = members_among(&survey.statuses, group)?;
+        if let Some(&removed) = members.keys().find(|&&node| !survey.topology.has_member(node)) {
+            return Err(Refusal::UnknownNode(removed).to_string());
+        }
+        joining.insert(group, members);
+    }
+    Ok(AdminChange::Join(joining))
 }
 
 fn hint(reason: &RejectReason) -> String {

@@ -36,6 +36,8 @@ pub enum Action {
     Slowly(Reply, Duration),
     /// Acts like a healthy node: sessions, writes and reads succeed.
     Normal,
+    /// Reports a replica of the controller's group and of each group in its configuration.
+    StatusOfAllGroups,
 }
 
 type Script = dyn FnMut(&Request) -> Action + Send;
@@ -308,6 +310,12 @@ impl Shared {
             Action::Reply(reply) => send_reply(request.id, reply),
             Action::ReplyAll(replies) => replies.into_iter().all(|(id, reply)| send_reply(id, reply)),
             Action::Normal => send_reply(request.id, self.normal_reply(&request.body, number)),
+            Action::StatusOfAllGroups => {
+                let mut status = self.status();
+                let replica = |group| GroupStatus { group: GroupId(group), ..status.groups[0].clone() };
+                status.groups = [0, 1, 2].map(replica).into();
+                send_reply(request.id, Reply::Status(Box::new(status)))
+            }
             Action::Bytes(bytes) => stream.write_all(&bytes).is_ok(),
             Action::Slowly(reply, time) => {
                 let answer = Answer { id: request.id, node, reply };

@@ -173,21 +173,24 @@ fn status_lists_reachable_and_unreachable_nodes() {
 #[test]
 fn adding_an_unreachable_node_prints_progress_and_a_hint() {
     let add = ["member", "add", "n4=127.0.0.1:7104"];
-    let in_progress = || Action::Reply(Reply::Members { done: false });
-    let short_timeout = [&add[..], &["--timeout", "1s"]].concat();
-    check(in_progress, &short_timeout, Exit::Unknown, "", "ordeal kv member remove n4");
+    let in_progress_for = |mut polls: u32| {
+        single_node(move |request| match request.body {
+            ordeal_client::wire::RequestBody::Status => Action::StatusOfAllGroups,
+            ordeal_client::wire::RequestBody::ChangeMembers { .. } if polls > 0 => {
+                polls -= 1;
+                Action::Reply(Reply::Members { done: false })
+            }
+            _ => Action::Normal,
+        })
+    };
+    let Output { exit, out, err } =
+        run(&in_progress_for(u32::MAX), &[&add[..], &["--timeout", "1s"]].concat());
+    assert_eq!((exit, out.as_str()), (Exit::Unknown, ""), "{err}");
+    assert!(err.contains("ordeal kv member remove n4"), "{err}");
 
-    let mut request_count = 0;
-    let node = single_node(move |request| match request.body {
-        // Polls are at least 25 ms apart, so this takes more than 2 s.
-        ordeal_client::wire::RequestBody::ChangeMembers { .. } if request_count < 100 => {
-            request_count += 1;
-            in_progress()
-        }
-        _ => Action::Normal,
-    });
-    let Output { exit, err, .. } = run(&node, &add);
-    assert_eq!((exit, err.as_str()), (Exit::Done, "g1: waiting until n4 is a voter\n"));
+    // Polls are at least 25 ms apart, so this takes more than 2 s.
+    let Output { exit, err, .. } = run(&in_progress_for(100), &add);
+    assert_eq!((exit, err.as_str()), (Exit::Done, "g0: waiting until n4 is a voter\n"));
 }
 
 /// An output that closes after a number of bytes.
