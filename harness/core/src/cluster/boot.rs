@@ -97,7 +97,10 @@ pub(super) fn start_all(
             let is_decided = |node: &NodeId| {
                 cluster.has_crashed(*node) || boot.reached.get(node) == Some(&Condition::Ready)
             };
-            ensure!(cluster.may_start_partly() && cluster.nodes().iter().any(is_decided), "{error}");
+            ensure!(cluster.may_start_partly(), "{error}");
+            if !cluster.nodes().iter().any(is_decided) {
+                cluster.start_problem.get_or_init(|| "no node has become ready".to_owned());
+            }
             return Ok(());
         } else {
             std::thread::sleep(READY_INTERVAL);

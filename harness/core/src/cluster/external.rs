@@ -122,6 +122,7 @@ impl Lifecycle for ExternalSystem {
             cluster.waits.during("the [[setup]] steps", set_up)?;
             fs::write(marker, "")?;
         }
+        let logs = cluster.config.dir.display();
         let is_missing = |&node: &NodeId| cluster.has_crashed(node) || !cluster.is_ready(node);
         let after_start = || match cluster.check_after_start() {
             // A step may need the nodes that have not started.
@@ -129,10 +130,8 @@ impl Lifecycle for ExternalSystem {
             checked => checked,
         };
         if let Err(error) = cluster.retry(self, "the [[after_start]] steps", give_up, after_start)? {
-            bail!(
-                "{error:#}\nhint: each step must succeed within `start_timeout`; the logs are in {}",
-                cluster.config.dir.display()
-            );
+            let hint = format!("each step must succeed within `start_timeout`; the logs are in {logs}");
+            return cluster.give_up_start(&format!("{error:#}"), &hint);
         }
         let first_write = || match self.check_serves() {
             // The nodes that have started may be too few to serve.
@@ -140,12 +139,12 @@ impl Lifecycle for ExternalSystem {
             served => served,
         };
         if let Err(error) = cluster.retry(self, "a first write to succeed", give_up, first_write)? {
-            bail!(
-                "no write succeeded within {timeout:?}: {error:#}\n\
-                 hint: the server must listen on the node's address, and a [client] process must flush each reply; \
-                 the logs are in {}",
-                cluster.config.dir.display()
+            let hint = format!(
+                "the server must listen on the node's address, and a [client] process must flush each reply; \
+                 the logs are in {logs}"
             );
+            return cluster
+                .give_up_start(&format!("no write succeeded within {timeout:?}: {error:#}"), &hint);
         }
         if is_new {
             cluster.await_inherited_ports(self, give_up);

@@ -65,6 +65,20 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns why the cluster did not serve at its start, if it did not.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn start_problem(&self) -> Option<&str> {
+        self.start_problem.get().map(String::as_str)
+    }
+
+    /// Ends a start that cannot succeed. An existing local cluster keeps running, because only then can it be repaired.
+    pub(super) fn give_up_start(&self, problem: &str, hint: &str) -> anyhow::Result<()> {
+        anyhow::ensure!(self.may_start_partly(), "{problem}\nhint: {hint}");
+        self.start_problem.get_or_init(|| problem.to_owned());
+        Ok(())
+    }
+
     /// Returns why a running node is not ready, if it is not.
     #[doc(hidden)]
     #[must_use]

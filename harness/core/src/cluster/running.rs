@@ -79,6 +79,8 @@ pub struct Cluster {
     /// Present if threads are stalled.
     pub(super) stall_budget: Option<Budget>,
     pub(super) purpose: Purpose,
+    /// Why an existing local cluster did not serve at its start.
+    pub(super) start_problem: OnceLock<String>,
 }
 
 /// Why a cluster is started.
@@ -270,6 +272,7 @@ impl Cluster {
             closed_ports: Mutex::default(),
             stall_budget: None,
             purpose: Purpose::Test,
+            start_problem: OnceLock::new(),
         };
         for node in [cluster.config.nodes.clone(), cluster.config.spares.clone()].concat() {
             cluster.add_slot(node)?;
