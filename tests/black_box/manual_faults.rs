@@ -36,10 +36,13 @@ impl Cluster {
         cluster
     }
 
-    /// The absolute path marks the processes.
     pub(super) fn start(&self, flags: &str) -> CommandOutput {
+        self.try_start(flags).exits(0)
+    }
+
+    /// The absolute path marks the processes.
+    pub(super) fn try_start(&self, flags: &str) -> CommandOutput {
         self.run(format!("up --detach --dir {}/ordeal-cluster {flags}", self.0.0.path().display()).trim_end())
-            .exits(0)
     }
 
     pub(super) fn run(&self, line: &str) -> CommandOutput {

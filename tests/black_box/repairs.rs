@@ -16,6 +16,27 @@ init = [{ command = ["touch", "{{ format }}"] }]
 process = [{ command = ["sh", "-c", "test -e torn && { echo bad log; exit 1; }; exec python3 -Sm http.server 8000"] }]
 "#;
 
+const READ_ONLY_SYSTEM: &str = r#"
+name = "store"
+path = ["/usr/bin"]
+workloads = ["register"]
+ports = { client = 4000 }
+client = { builtin = "json" }
+process = [{ command = ["python3", "-S", "{{ here }}/server.py"] }]
+start_timeout = "15s"
+"#;
+
+/// Refuses every request while its directory has the file `read-only`.
+const READ_ONLY_SERVER: &str = r#"
+import json, os, socketserver
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        for line in self.rfile:
+            reply = {"type": "fail", "error": "read-only"} if os.path.exists("read-only") else {"type": "ok", "value": None}
+            self.wfile.write(json.dumps({"id": json.loads(line)["id"], **reply}).encode() + b"\n")
+socketserver.ThreadingTCPServer(("", 4000), Handler).serve_forever()
+"#;
+
 fn notes(nodes: u32) -> Option<Cluster> {
     let project = Project::without_images(&[Need::SimulatedDisks, Need::Command("ls /usr/bin/python3")])?;
     project.write("notes.toml", NOTES);
@@ -82,6 +103,38 @@ fn the_store_serves_without_a_node_that_refuses_its_files() {
     cluster.start("--net proxy").stderr_has("warning: n1 did not start");
     assert_eq!(cluster.states(), "crashed: exit code 13 up up");
     cluster.0.run(User::Ordinary, "kv put greeting hello --timeout 60s").exits(0);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_store_with_too_few_nodes_to_serve_keeps_running() {
+    let Some(project) = Project::without_images(&[]) else { return };
+    let cluster = Cluster::up(project, User::Ordinary, "--net proxy --nodes 2");
+    cluster.run("exec n1 -- cp data/identity saved").exits(0);
+    cluster.run("down").exits(0);
+    cluster.0.write("ordeal-cluster/n1/data/identity", "damaged");
+    cluster.try_start("--net proxy").exits(13).reports_error("did not serve");
+    cluster.run("exec n1 -- cp saved data/identity").exits(0);
+    cluster.run("start n1").exits(0);
+    cluster.0.run(User::Ordinary, "kv put greeting hello --timeout 60s").exits(0);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_system_that_refuses_writes_keeps_running() {
+    let Some(project) = Project::without_images(&[Need::KernelNetwork, Need::Command("ls /usr/bin/python3")])
+    else {
+        return;
+    };
+    project.write("server.py", READ_ONLY_SERVER);
+    project.write("store.toml", READ_ONLY_SYSTEM);
+    let cluster = Cluster::up(project, User::Ordinary, "--system store.toml --nodes 1");
+    cluster.run("exec n1 -- touch read-only").exits(0);
+    cluster.run("down").exits(0);
+    cluster.try_start("").exits(13).reports_error("no write succeeded");
+    cluster.run("exec n1 -- rm read-only").exits(0);
+    cluster.run("down").exits(0);
+    cluster.start("");
 }
 
 #[test]

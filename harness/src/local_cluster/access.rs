@@ -42,6 +42,7 @@ pub(super) struct HttpArgs {
 pub(super) fn publish(
     dir: &Path,
     members: &BTreeMap<NodeId, String>,
+    reserved: BTreeMap<NodeId, String>,
     (args, system): (&HttpArgs, Option<String>),
     certificates: Option<&Certificates>,
 ) -> anyhow::Result<File> {
@@ -59,7 +60,9 @@ pub(super) fn publish(
             say(&format!("warning: anyone who can reach {address} can read and change all data; add --tls"));
         }
         cluster.http = Some(format!("{}://{address}", if tls.is_some() { "https" } else { "http" }));
-        http::serve(listener, ClientConfig::new(&cluster.endpoints), tls).context("start the HTTP API")?;
+        // The gateway tries the addresses of later nodes once all of these have left.
+        let config = ClientConfig { dial: reserved, ..ClientConfig::new(&cluster.endpoints) };
+        http::serve(listener, config, tls).context("start the HTTP API")?;
     }
     cluster.publish(dir).with_context(|| format!("write the endpoints to {}", dir.display()))
 }

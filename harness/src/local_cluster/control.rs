@@ -44,6 +44,8 @@ pub enum Request {
     Nodes(String),
     /// Report whether these nodes are ready.
     Ready(Vec<NodeId>),
+    /// Report why the cluster did not serve at its start, if it did not.
+    StartProblem,
     /// Bring the file with the schedule up to date.
     SaveSchedule,
     /// Cut links, as [`super::split::parse_links`] reads them.
@@ -66,8 +68,8 @@ pub enum Request {
 pub enum NodeChange {
     /// Start nodes that wait to become members.
     Add(Vec<NodeId>),
-    /// Stop nodes for good.
-    Remove(Vec<NodeId>),
+    /// Stop a node for good.
+    Remove(NodeId),
 }
 
 /// The response to a request.

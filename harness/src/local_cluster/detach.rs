@@ -1,5 +1,6 @@
 //! `ordeal cluster up --detach`: runs the same command line in a session of its own, and waits until the
-//! cluster serves.
+//! cluster serves. A new cluster that does not serve is stopped. An existing one keeps running, so that it can be
+//! repaired.
 
 use std::fs::File;
 use std::path::Path;
@@ -14,6 +15,7 @@ use ordeal_client::{Client, ClientConfig};
 use ordeal_harness_core::internal::FILE_NAME;
 
 use super::control::{self, Control, Request, Response};
+use super::manifest::ClusterManifest;
 use super::{access, dir_flag};
 use crate::exit::Cause;
 use crate::lab::is_inside;
@@ -42,6 +44,7 @@ pub(super) fn enter() -> anyhow::Result<bool> {
 pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
     // Fails if a cluster is running here, before its log is replaced.
     drop(Control::listen(dir)?);
+    let is_new = !dir.join(ClusterManifest::FILE).exists();
     let path = dir.join(LOG);
     let log = File::create(&path).with_context(|| format!("create {}", path.display()))?;
     let mut command = Command::new(std::env::current_exe().context("find this program's own file")?);
@@ -62,8 +65,12 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
             LocalCluster::find(dir)?.and_then(|it| Some((it, control::send(dir, &Request::Status).ok()?)));
         let is_impaired = matches!(&ready, Some((_, Response::Status(nodes))) if nodes.iter().any(|node| node.state != "up"));
         impaired_since = is_impaired.then(|| impaired_since.unwrap_or_else(Instant::now));
+        let is_running = ready.is_some();
         if let Some((cluster, _)) = ready.filter(|(cluster, _)| serves(dir, cluster)) {
             repeat_warnings();
+            if let Response::Refused(problem) = control::send(dir, &Request::StartProblem)? {
+                bail!("the cluster does not serve: {problem}\n{}", repair_hint(dir));
+            }
             access::announce(dir, &cluster)?;
             say(&format!("hint: stop it with: ordeal cluster down{}", dir_flag(dir)));
             return Ok(0);
@@ -72,6 +79,13 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
             || impaired_since.is_some_and(|it| it.elapsed() >= IMPAIRED_TIMEOUT)
         {
             repeat_warnings();
+            if is_running && !is_new {
+                bail!(
+                    "the cluster did not serve within {} s\n{}",
+                    started.elapsed().as_secs(),
+                    repair_hint(dir)
+                );
+            }
             kill(Pid::from_raw(child.id().try_into()?), Signal::SIGTERM)?;
             child.wait()?;
             bail!(
@@ -82,6 +96,15 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// The hint for a cluster that runs and does not serve.
+pub(super) fn repair_hint(dir: &Path) -> String {
+    format!(
+        "hint: it keeps running, so that `cluster exec` and `cluster start` can repair it, and `cluster down` stops it; \
+         see: ordeal cluster logs{}",
+        dir_flag(dir)
+    )
 }
 
 fn serves(dir: &Path, cluster: &LocalCluster) -> bool {

@@ -3,14 +3,16 @@
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use ordeal_client::wire::{ClusterId, NodeId};
+use ordeal_client::wire::{ClusterId, MEMBERS_MAX, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{UpArgs, WRITABLE};
-use crate::plan::{NODES_MAX, Overrides};
+use crate::plan::Overrides;
 use crate::rng::fresh_cluster_id;
 use crate::run::progress::say;
 
+/// The largest cluster. Its controller's group has room for one more, so that it can replace a node.
+pub(super) const NODES_MAX: u32 = 16;
 /// The nodes that a cluster can gain between two starts.
 const RESERVED_MAX: usize = 6;
 /// A node's id is the last byte of its address.
@@ -42,36 +44,40 @@ impl ClusterManifest {
 
     /// Reads or creates the manifest. Flags that contradict it are an error.
     pub(super) fn open(args: &UpArgs) -> anyhow::Result<ClusterManifest> {
-        let path = args.dir.join(ClusterManifest::FILE);
+        if let Some(manifest) = ClusterManifest::read(&args.dir)? {
+            manifest.check_flags(args)?;
+            return Ok(manifest);
+        }
+        let manifest = ClusterManifest {
+            cluster: ClusterId(fresh_cluster_id()).to_string(),
+            nodes: args.nodes.unwrap_or(3),
+            added: Vec::new(),
+            removed: Vec::new(),
+            groups: args.groups.unwrap_or(1),
+            replicas: args.replicas,
+            shards: args.shards.unwrap_or(64),
+            node_args: Vec::new(),
+            simulated_disk: args.simulated_disk,
+        };
+        // Do not store settings with which no node can start.
+        if let Some(replicas) = manifest.replicas.filter(|&replicas| replicas > manifest.nodes) {
+            let nodes = manifest.nodes;
+            bail!(
+                "--replicas is {replicas}, but --nodes is {nodes}\nhint: leave it out, or start more --nodes"
+            );
+        }
+        manifest.write(&args.dir)?;
+        Ok(manifest)
+    }
+
+    /// Returns the manifest in `dir`, if there is one.
+    pub(super) fn read(dir: &Path) -> anyhow::Result<Option<ClusterManifest>> {
+        let path = dir.join(ClusterManifest::FILE);
         match std::fs::read_to_string(&path) {
-            Ok(text) => {
-                let manifest: ClusterManifest =
-                    serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
-                manifest.check_flags(args)?;
-                Ok(manifest)
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let manifest = ClusterManifest {
-                    cluster: ClusterId(fresh_cluster_id()).to_string(),
-                    nodes: args.nodes.unwrap_or(3),
-                    added: Vec::new(),
-                    removed: Vec::new(),
-                    groups: args.groups.unwrap_or(1),
-                    replicas: args.replicas,
-                    shards: args.shards.unwrap_or(64),
-                    node_args: Vec::new(),
-                    simulated_disk: args.simulated_disk,
-                };
-                // Do not store settings with which no node can start.
-                if let Some(replicas) = manifest.replicas.filter(|&replicas| replicas > manifest.nodes) {
-                    let nodes = manifest.nodes;
-                    bail!(
-                        "--replicas is {replicas}, but --nodes is {nodes}\nhint: leave it out, or start more --nodes"
-                    );
-                }
-                manifest.write(&args.dir)?;
-                Ok(manifest)
-            }
+            Ok(text) => serde_json::from_str(&text)
+                .map(Some)
+                .with_context(|| format!("{} is damaged", path.display())),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
         }
     }
@@ -84,6 +90,7 @@ impl ClusterManifest {
         std::fs::write(&temp_path, text)
             .and_then(|()| std::fs::File::open(&temp_path)?.sync_all())
             .and_then(|()| std::fs::rename(&temp_path, &path))
+            .and_then(|()| std::fs::File::open(dir)?.sync_all())
             .with_context(|| format!("write {}\n{WRITABLE}", path.display()))
     }
 
@@ -130,10 +137,11 @@ impl ClusterManifest {
     /// Returns the settings with which a run has such a cluster.
     pub(super) fn overrides(&self, node_bin: Option<&Path>, is_store: bool) -> Overrides {
         let of_store = |value: u32| if is_store { Some(value) } else { None };
+        let nodes = self.node_ids().last().map_or(self.nodes, |node| node.0);
         Overrides {
-            nodes: Some(self.node_ids().last().map_or(self.nodes, |node| node.0)),
+            nodes: Some(nodes),
             groups: of_store(self.groups),
-            replicas: self.replicas,
+            replicas: self.replicas.map(|replicas| replicas.min(nodes)),
             shards: of_store(self.shards),
             node_bin: node_bin.and_then(|path| std::path::absolute(path).ok()),
             node_args: self.node_args.clone(),
@@ -152,8 +160,7 @@ impl ClusterManifest {
     /// Returns the ids that new nodes can take. The network is built once, so each start reserves addresses for these.
     pub(super) fn reserved_ids(&self) -> Vec<NodeId> {
         let unused = (self.nodes + 1..=ID_MAX).map(NodeId).filter(|node| !self.added.contains(node));
-        // Even a cluster of the largest size can replace a node.
-        let room = (NODES_MAX as usize + 1).saturating_sub(self.node_ids().len());
+        let room = MEMBERS_MAX.saturating_sub(self.node_ids().len());
         unused.take(RESERVED_MAX.min(room)).collect()
     }
 }

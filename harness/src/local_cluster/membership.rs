@@ -51,7 +51,7 @@ impl<'a> Membership<'a> {
                 }
                 self.add(nodes, &mut cluster)
             }
-            NodeChange::Remove(nodes) => self.remove(nodes, &mut cluster),
+            NodeChange::Remove(node) => self.remove(*node, &mut cluster),
         };
         // A change that has failed may still be partly done.
         let published = self.publish(&cluster);
@@ -61,17 +61,11 @@ impl<'a> Membership<'a> {
         }
     }
 
-    /// Returns why a node cannot be added. One that has been added before can, so that a command can be repeated.
+    /// Returns why a node cannot be started.
     fn refusal(&self, node: NodeId) -> Option<String> {
-        let reason = if self.manifest.removed.contains(&node) {
-            "has left the cluster, and an id is used only once"
-        } else if self.manifest.added.contains(&node) || self.reserved.contains(&node) {
+        if self.reserved.contains(&node) || self.manifest.node_ids().contains(&node) {
             return None;
-        } else if self.manifest.node_ids().contains(&node) {
-            "is in the cluster already"
-        } else {
-            "has no address in the cluster's network"
-        };
+        }
         let hint = if !self.reserved.is_empty() {
             format!("new nodes can be {}", Victims::Nodes(self.reserved.clone()))
         } else if self.manifest.reserved_ids().is_empty() {
@@ -79,7 +73,7 @@ impl<'a> Membership<'a> {
         } else {
             "`down` and `up` reserve addresses for more nodes".to_owned()
         };
-        Some(format!("{node} {reason}\nhint: {hint}"))
+        Some(format!("{node} has no address in the cluster's network\nhint: {hint}"))
     }
 
     fn add(&mut self, nodes: &[NodeId], cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
@@ -105,19 +99,12 @@ impl<'a> Membership<'a> {
         Ok(evidence)
     }
 
-    fn remove(&mut self, nodes: &[NodeId], cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
-        let mut evidence = Vec::new();
-        for &node in nodes {
-            let mut manifest = self.manifest.clone();
-            manifest.removed.push(node);
-            self.store(manifest)?;
-            cluster.remove_node(node)?;
-            evidence.push(format!(
-                "{node} has stopped; you can delete {}",
-                self.dir.join(node.to_string()).display()
-            ));
-        }
-        Ok(evidence)
+    fn remove(&mut self, node: NodeId, cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
+        let mut manifest = self.manifest.clone();
+        manifest.removed.push(node);
+        self.store(manifest)?;
+        cluster.remove_node(node)?;
+        Ok(vec![format!("{node} has stopped; you can delete {}", self.dir.join(node.to_string()).display())])
     }
 
     fn store(&mut self, manifest: ClusterManifest) -> anyhow::Result<()> {

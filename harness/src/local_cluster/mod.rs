@@ -81,13 +81,17 @@ Examples:
     #[command(after_help = "\
 Examples:
   ordeal cluster grow n4 n5 n6
-  ordeal cluster grow n7 --group g1")]
+  ordeal cluster grow n7 --group g1
+
+A new group needs --replicas nodes, by default three, unless every existing group is smaller.")]
     Grow(resize::GrowArgs),
     /// Remove nodes from the built-in store; a group that loses all of them first gives its data away.
     #[command(after_help = "\
 Examples:
   ordeal cluster shrink n4 n5 n6
-  ordeal cluster shrink n5 --dir /tmp/five")]
+  ordeal cluster shrink n5 --dir /tmp/five
+
+Nothing changes if a group would lose its majority or fall below --replicas, or if the data would not fit.")]
     Shrink(resize::ShrinkArgs),
     /// Give the place of one of the built-in store's nodes to a new node.
     #[command(after_help = "\
@@ -274,9 +278,9 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
         }
         ClusterCommand::Logs(args) => return logs::logs(&args).map(|()| 0),
         ClusterCommand::Restore(args) => return restore::restore(&args),
-        ClusterCommand::Grow(args) => return resize::exit_code(resize::grow(&args)),
-        ClusterCommand::Shrink(args) => return resize::exit_code(resize::shrink(&args)),
-        ClusterCommand::Replace(args) => return resize::exit_code(resize::replace(&args)),
+        ClusterCommand::Grow(args) => return resize::grow(args),
+        ClusterCommand::Shrink(args) => return resize::shrink(args),
+        ClusterCommand::Replace(args) => return resize::replace(&args),
         ClusterCommand::Schedule(cluster) => return print(&schedule::read(&cluster.dir)?).map(|()| 0),
         ClusterCommand::Exec(args) => return args.run(),
         ClusterCommand::Status(args) => (args.cluster, Request::Status, args.json),

@@ -99,6 +99,11 @@ impl Operator<'_> {
             Request::Down => return Ok(Response::Done("stopping".to_owned())),
             Request::Nodes(words) => return Ok(Response::Nodes(self.faults.nodes(words)?)),
             Request::Ready(nodes) => return self.readiness(nodes),
+            Request::StartProblem => {
+                let problem =
+                    cluster.start_problem().map(|problem| Response::Refused(self.for_caller(problem)));
+                return Ok(problem.unwrap_or(Response::Done(String::new())));
+            }
             Request::CanResize if self.faults.can_be_forgotten() => return Ok(Response::Done(String::new())),
             Request::CanResize | Request::Resize(_) => bail!(
                 "nodes cannot be added or removed during faults: {}\nhint: end them with `heal`, `resume` or `start`; a node that was killed without `for` may stay down",

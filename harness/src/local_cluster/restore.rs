@@ -12,6 +12,7 @@ use ordeal_client::wire::backup::{Reader, Source};
 use ordeal_client::wire::{ClusterId, NodeId};
 use ordeal_history::display::counted;
 
+use super::manifest::NODES_MAX;
 use crate::rng::fresh_cluster_id;
 
 /// Arguments of `ordeal cluster restore`.
@@ -29,13 +30,13 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// Number of nodes.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(1..=15))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     nodes: u32,
     /// Number of data groups.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..=64))]
     groups: u32,
     /// Nodes per data group, assigned round-robin [default: all]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=15))]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     replicas: Option<u32>,
     /// Number of shards [default: as in the backup]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=4096))]

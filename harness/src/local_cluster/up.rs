@@ -18,7 +18,7 @@ use ordeal_harness_store::internal::Certificates;
 use super::access::{self, HttpArgs};
 use super::control::{Control, Response};
 use super::forwarded::{FORWARDED, Forwarded};
-use super::manifest::ClusterManifest;
+use super::manifest::{ClusterManifest, NODES_MAX};
 use super::membership::{Membership, SharedCluster};
 use super::operator::{Message, Resize, Running};
 use super::schedule::ScheduleFile;
@@ -29,8 +29,6 @@ use crate::lab::{Lab, LabKind, NetChoice, choose, is_inside, reexec_inside};
 use crate::run::progress::say;
 use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
-/// The largest cluster that is useful on one machine.
-const NODES_MAX: u32 = 15;
 /// Includes the replay of a node's log.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A declared port may never open.
@@ -126,9 +124,9 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let certificates = certificates.transpose()?;
     let reserved = if external.is_some() { Vec::new() } else { manifest.reserved_ids() };
     let networked = [manifest.node_ids(), reserved.clone()].concat();
-    let publish = |mut addresses: BTreeMap<NodeId, String>| {
-        addresses.retain(|node, _| !reserved.contains(node));
-        access::publish(&args.dir, &addresses, (&args.http, name), certificates.as_ref())
+    let publish = |addresses: BTreeMap<NodeId, String>| {
+        let (later, members) = addresses.into_iter().partition(|(node, _)| reserved.contains(node));
+        access::publish(&args.dir, &members, later, (&args.http, name), certificates.as_ref())
     };
     if choice.kind == LabKind::Kernel && !is_inside() {
         drop(control);
@@ -194,6 +192,9 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     stop_on_signals(shutdown.clone())?;
     exec::serve(&args.dir, &cluster)?;
     quarantine::warn_at_start(&cluster.read(), &args.dir);
+    if let Some(problem) = cluster.read().start_problem().filter(|_| !args.detach) {
+        say(&format!("warning: the cluster does not serve: {problem}\n{}", detach::repair_hint(&args.dir)));
+    }
     access::announce(&args.dir, &access::find(&args.dir)?)?;
     if !args.detach {
         say("hint: Ctrl-C stops the cluster and keeps its data");

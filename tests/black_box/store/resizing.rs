@@ -102,14 +102,16 @@ fn a_new_node_gets_a_certificate_and_mistakes_change_nothing() {
     let cluster = ForegroundCluster::up_in(tempfile::tempdir().unwrap(), "proxy", &flags);
     let run = |line: &str| cluster.cluster(&Vec::from_iter(line.split(' ')));
     run("grow n2").exits(0);
-    run("shrink n2").exits(0);
+    for _repeated in 0..2 {
+        run("shrink n2").exits(0);
+    }
     for (line, expected) in [
         ("grow n1", "in the cluster already"),
         ("grow n2", "used only once"),
         ("grow n3 n99", "n99 has no address"),
         ("grow n3 --group g9", "there is no g9"),
         ("shrink n1", "no group would be left"),
-        ("shrink n2", "not in this cluster"),
+        ("shrink n9", "not in this cluster"),
         ("replace n1 n1", "itself"),
         ("replace n9 n3", "not in this cluster"),
     ] {
