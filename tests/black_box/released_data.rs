@@ -72,6 +72,12 @@ fn the_clusters_runs_night_and_crash_test_of_f8eb0fd_open() {
     check_release("f8eb0fd");
 }
 
+#[test]
+#[ignore = "long"]
+fn the_grown_cluster_backup_runs_and_night_of_437a387_open() {
+    check_release("437a387");
+}
+
 /// The signatures are those that the nights of earlier releases gave these runs.
 #[test]
 fn runs_with_and_without_version_1_of_the_problems_file_have_their_signatures() {
@@ -106,7 +112,7 @@ fn a_run_with_version_1_of_the_warnings_and_availability_files_shows_both() {
     assert_eq!(shown["read_availability"]["worst"][0]["gap"]["ns"], 1_547_491);
 }
 
-/// Runs the script of a release whose archive has a crash test.
+/// Runs the script of a release whose archive needs simulated disks.
 fn check_release(commit: &str) {
     if require(&[Need::SimulatedDisks, Need::Program("python3")]) {
         test_support::cluster_slots(1);
