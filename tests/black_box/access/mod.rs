@@ -28,13 +28,13 @@ impl Detached {
         cluster
     }
 
-    fn start(&self, flags: &[&str]) {
+    pub(super) fn start(&self, flags: &[&str]) {
         // The absolute path marks its processes.
         let dir = self.dir();
         self.run(&[&["cluster", "up", "--detach", "--dir", dir.to_str().unwrap()], flags].concat()).exits(0);
     }
 
-    fn dir(&self) -> PathBuf {
+    pub(super) fn dir(&self) -> PathBuf {
         self.cwd.path().join("ordeal-cluster")
     }
 

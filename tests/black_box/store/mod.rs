@@ -8,7 +8,9 @@ mod host_names;
 mod listing;
 mod mistakes;
 mod operating;
+mod random_resizing;
 mod resizing;
+mod resizing_safety;
 mod sync_latency;
 mod volumes;
 
