@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use ordeal_client::wire::txn::{Txn, TxnResult};
 use ordeal_client::wire::{
-    Answer, Cause, ClusterId, Configuration, Decision, DirectoryId, FrameBuilder, FrameReader, GroupId,
-    GroupInfo, GroupStatus, Hello, KeyValue, Kind, Layout, NodeId, NodeStatus, Owner, PeerMode, PeerStatus,
-    RefusalReason, Reply, Request, RequestBody, RoleName, ScanPage, SessionId, Version, Welcome, WriteOp,
-    decode,
+    AdminChange, Answer, Cause, ClusterId, Configuration, Decision, DirectoryId, FrameBuilder, FrameReader,
+    GroupId, GroupInfo, GroupStatus, Hello, KeyValue, Kind, Layout, NodeId, NodeStatus, Owner, PeerMode,
+    PeerStatus, RefusalReason, Reply, Request, RequestBody, RoleName, ScanPage, SessionId, Version, Welcome,
+    WriteOp, decode,
 };
 use ordeal_client::{Client, ClientConfig, ClientError, Operation, Pipeline};
 
@@ -354,14 +354,20 @@ impl Shared {
         }
     }
 
-    /// Returns a configuration without migrations, in which g2 owns all shards.
+    /// Returns a configuration without migrations, in which g2 owns all shards. Groups leave it at once.
     fn configuration(&self) -> Configuration {
         let members = self.welcome.members.iter().cloned().collect();
         let info = GroupInfo { members, at: 1, leaving: false };
+        let mut groups: BTreeMap<_, _> = [1, 2].map(|group| (GroupId(group), info.clone())).into();
+        for request in self.seen.lock().expect("not poisoned").iter() {
+            if let RequestBody::Admin { change: AdminChange::Leave(left), .. } = request {
+                groups.retain(|group, _| !left.contains(group));
+            }
+        }
         Configuration {
             number: 2,
             cause: Cause::Created,
-            groups: [1, 2].map(|group| (GroupId(group), info.clone())).into(),
+            groups,
             owners: vec![Owner { group: GroupId(2), epoch: 1 }; 8],
             moves: BTreeMap::new(),
         }

@@ -333,7 +333,10 @@ fn help_mentions_surprising_behaviour() {
 
 /// Runs an example unchanged, except for the address.
 fn example_works(example: &str) {
-    let node = single_node(|_| Action::Normal);
+    let node = single_node(|request| match request.body {
+        ordeal_client::wire::RequestBody::Status => Action::StatusOfAllGroups,
+        _ => Action::Normal,
+    });
     let (command, endpoints) = example.split_once(" --endpoints ").expect("endpoints come last");
     assert!(endpoints.split(',').all(|endpoint| endpoint.starts_with("127.0.0.1:710")), "{example}");
     let mut args: Vec<String> = Vec::new();
