@@ -104,7 +104,10 @@ impl<'a> Membership<'a> {
         manifest.removed.push(node);
         self.store(manifest)?;
         cluster.remove_node(node)?;
-        Ok(vec![format!("{node} has stopped; you can delete {}", self.dir.join(node.to_string()).display())])
+        // Until the other simulated disks are saved, a kill brings the node back.
+        let when = if self.manifest.simulated_disk { " after `cluster down`" } else { "" };
+        let dir = self.dir.join(node.to_string());
+        Ok(vec![format!("{node} has stopped; you can delete {}{when}", dir.display())])
     }
 
     fn store(&mut self, manifest: ClusterManifest) -> anyhow::Result<()> {

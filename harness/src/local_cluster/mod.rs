@@ -20,6 +20,7 @@ mod schedule;
 mod split;
 mod status;
 mod terminal;
+mod unsaved;
 mod up;
 
 use std::ffi::OsStr;

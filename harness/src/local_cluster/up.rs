@@ -22,7 +22,7 @@ use super::manifest::{ClusterManifest, NODES_MAX};
 use super::membership::{Membership, SharedCluster};
 use super::operator::{Message, Resize, Running};
 use super::schedule::ScheduleFile;
-use super::{TLS, WRITABLE, detach, dir_flag, exec, forward, ports, quarantine};
+use super::{TLS, WRITABLE, detach, dir_flag, exec, forward, ports, quarantine, unsaved};
 use crate::cluster::{Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::{self, Disks};
 use crate::lab::{Lab, LabKind, NetChoice, choose, is_inside, reexec_inside};
@@ -33,10 +33,6 @@ use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A declared port may never open.
 const PORT_TIMEOUT: Duration = Duration::from_secs(20);
-/// Exists while simulated disks hold changes that are only in memory.
-const UNSAVED: &str = "unsaved";
-/// Exists once simulated disks have been written to the data directories.
-const SAVED: &str = "saved";
 
 /// Arguments of `ordeal cluster up`.
 #[derive(Debug, Args)]
@@ -110,13 +106,13 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     };
     let is_new = !args.dir.join(ClusterManifest::FILE).exists();
     check_disks(is_new && args.simulated_disk)?;
-    let manifest = ClusterManifest::open(&args)?;
+    let mut manifest = ClusterManifest::open(&args)?;
     check_disks(!is_new && manifest.simulated_disk)?;
     // Fails if a cluster is running here, before its files are changed.
     let control = Control::listen(&args.dir)?;
     if !is_inside() {
         access::forget_addresses_of_original(&args.dir, FORWARDED)?;
-        check_saved(&args.dir)?;
+        unsaved::recover(&args.dir, &mut manifest)?;
     }
     let name = external.as_ref().map(|system| system.summary().name);
     let tls = args.dir.join(TLS);
@@ -181,8 +177,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     }
     let cluster = Arc::new(SharedCluster::new(cluster));
     if manifest.simulated_disk {
-        std::fs::write(args.dir.join(UNSAVED), "")
-            .with_context(|| format!("write in {}", args.dir.display()))?;
+        unsaved::begin(&args.dir, &manifest)?;
     }
     // Only now, so that arguments with which no node starts are not remembered.
     if current != manifest {
@@ -220,7 +215,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     cluster.stop();
     if manifest.simulated_disk {
         cluster.close_disks()?;
-        std::fs::rename(args.dir.join(UNSAVED), args.dir.join(SAVED))?;
+        unsaved::end(&args.dir)?;
     }
     ended?;
     say(&format!("down; the data is kept in {}", args.dir.display()));
@@ -247,19 +242,6 @@ fn await_nodes(cluster: &Cluster, deadline: Instant, dir: &Path) {
             say(&format!("warning: {node} {problem}; see: ordeal cluster logs {node}{}", dir_flag(dir)));
         }
     }
-}
-
-/// Warns that the simulated disks of a cluster that was killed are back at their last stop.
-fn check_saved(dir: &Path) -> anyhow::Result<()> {
-    if dir.join(UNSAVED).exists() {
-        ensure!(
-            dir.join(SAVED).exists(),
-            "the cluster in {} was killed before it ever saved its simulated disks\nhint: remove the directory, or name another --dir",
-            dir.display()
-        );
-        say("warning: the cluster was killed, so its simulated disks are as its last `down` left them");
-    }
-    Ok(())
 }
 
 /// Returns the requests of the control socket, and then the first reason to stop.

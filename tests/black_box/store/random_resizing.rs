@@ -7,6 +7,7 @@
 //! The seed decides the commands, but not their timing. `ORDEAL_RESIZING_SEEDS=7..8` runs seed 7 alone.
 
 use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
 use std::ops::Range;
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
@@ -23,8 +24,7 @@ use rand_pcg::Pcg64;
 
 use super::resizing_safety::{Shape, Store};
 use super::{Contents, SetOnDrop, config};
-use crate::access::kill_all;
-use crate::{ChildGuard, ordeal, processes_of, wait_until};
+use crate::{ChildGuard, ordeal};
 
 const SEEDS_DEFAULT: Range<u64> = 0..4;
 const ROUNDS: u32 = 6;
@@ -158,15 +158,17 @@ impl Sequence {
         if stay_down { nodes } else { Nodes::new() }
     }
 
-    /// Kills the command at some point, and sometimes the cluster with it.
+    /// Kills the command soon after one of its steps, and sometimes restarts the cluster.
     fn interrupt(&mut self, resize: &Resize) {
-        let delay = Duration::from_millis(self.rng.random_range(0..800));
+        let steps = self.rng.random_range(0..10);
+        let delay = Duration::from_millis(self.rng.random_range(0..30));
         let mut command = ordeal(resize.line().split(' '));
-        command.env("ORDEAL_CLUSTER", self.store.cluster.dir()).stdout(Stdio::null()).stderr(Stdio::null());
-        let child = ChildGuard(command.process_group(0).spawn().unwrap());
+        command.env("ORDEAL_CLUSTER", self.store.cluster.dir()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut child = ChildGuard(command.process_group(0).spawn().unwrap());
+        let done = BufReader::new(child.0.stdout.as_mut().unwrap()).lines().take(steps).count();
         thread::sleep(delay);
         killpg(Pid::from_raw(child.0.id().try_into().unwrap()), Signal::SIGKILL).unwrap();
-        println!("  {} is killed after {delay:?}", resize.line());
+        println!("  {} is killed {delay:?} after step {done}", resize.line());
         if self.rng.random_bool(0.4) {
             self.restart();
         }
@@ -178,11 +180,7 @@ impl Sequence {
             return self.store.restart();
         }
         println!("  kill -9 and up");
-        let dir = self.store.cluster.dir();
-        wait_until("the cluster is gone", || {
-            kill_all(&dir);
-            processes_of(&dir).is_empty() && self.store.run("cluster env").code == Some(13)
-        });
+        self.store.kill();
         self.store.start();
     }
 

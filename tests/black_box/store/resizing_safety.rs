@@ -10,9 +10,9 @@ use test_support::{Need, require};
 
 use super::growth::fill_to_quota;
 use super::{Contents, client, contents, fill};
-use crate::access::Detached;
 use crate::access::http::curl;
-use crate::{ChildGuard, CommandOutput, json, ordeal, wait_until};
+use crate::access::{Detached, kill_all};
+use crate::{ChildGuard, CommandOutput, json, ordeal, processes_of, wait_until};
 
 /// A local cluster and the writes that it has acknowledged.
 pub(super) struct Store {
@@ -52,6 +52,15 @@ impl Store {
     pub(super) fn restart(&self) {
         self.run("cluster down").exits(0);
         self.start();
+    }
+
+    /// Kills all processes of the cluster.
+    pub(super) fn kill(&self) {
+        let dir = self.cluster.dir();
+        wait_until("the cluster is gone", || {
+            kill_all(&dir);
+            processes_of(&dir).is_empty() && self.run("cluster env").code == Some(13)
+        });
     }
 
     /// Starts the cluster, all of whose nodes must come up with all writes.
@@ -175,6 +184,22 @@ fn a_lone_node_is_replaced() {
     for _repeated in 0..2 {
         store.run("cluster replace n1 n2").exits(0);
     }
+    store.restart();
+    store.assert_voters(&[(0, &[2]), (1, &[2])]);
+}
+
+#[test]
+fn a_kill_takes_simulated_disks_and_nodes_back_together() {
+    if !require(&[Need::SimulatedDisks]) {
+        return;
+    }
+    let store = Store::up("auto", "--nodes 1 --simulated-disk");
+    store.restart();
+    store.run("cluster replace n1 n2").exits(0);
+    store.kill();
+    store.start();
+    store.assert_voters(&[(0, &[1]), (1, &[1])]);
+    store.run("cluster replace n1 n2").exits(0);
     store.restart();
     store.assert_voters(&[(0, &[2]), (1, &[2])]);
 }

@@ -48,7 +48,7 @@ impl Cluster {
         self.replace_clocks(&[node])
     }
 
-    /// Kills a node and forgets it. Its files stay.
+    /// Kills a node and forgets it. Its files stay, and a simulated disk is not written to them.
     #[doc(hidden)]
     pub fn remove_node(&mut self, node: NodeId) -> anyhow::Result<()> {
         if matches!(self.state(node), NodeState::Up { .. }) {
@@ -57,7 +57,7 @@ impl Cluster {
         let slot = self.slot(node)?;
         slot.kill_guests();
         if let Some(disk) = &slot.disk {
-            disk.close()?;
+            disk.unmount()?;
         }
         self.slots.remove(&node);
         self.config.nodes.retain(|other| *other != node);

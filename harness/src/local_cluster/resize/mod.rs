@@ -16,7 +16,7 @@ use clap::Args;
 use ordeal_client::internal::{GroupState, Refusal, Survey, SurveyError};
 use ordeal_client::wire::{GroupId, NodeId};
 
-use super::control::{self, NodeChange, Request, Response};
+use super::control::{self, NodeChange, NodeStatus, Request, Response};
 use super::manifest::ClusterManifest;
 use super::{ClusterDir, access, dir_flag, print, usage};
 use crate::run::progress::say;
@@ -128,6 +128,9 @@ impl<'a> Store<'a> {
 
     fn plan(&self, goal: &Goal, endpoints: &[String]) -> anyhow::Result<Plan> {
         let manifest = ClusterManifest::read(self.dir)?.ok_or_else(|| control::not_running(self.dir))?;
+        if self.status()?.iter().all(|line| line.state != "up") {
+            bail!("no node is up\nhint: first run: ordeal cluster start all{}", dir_flag(self.dir));
+        }
         let survey = match Survey::take(endpoints, None, TIMEOUT) {
             Ok(survey) => survey,
             Err(SurveyError::Refused(refusal)) => return Err(self.explain(&refusal)),
@@ -187,11 +190,15 @@ impl<'a> Store<'a> {
 
     /// Returns `NODE=ADDRESS` for a node of the cluster.
     fn member(&self, node: NodeId) -> anyhow::Result<String> {
-        let Response::Status(lines) = control::send(self.dir, &Request::Status)? else {
-            bail!("the cluster is stopping");
-        };
-        let line = lines.into_iter().find(|line| line.node == node);
+        let line = self.status()?.into_iter().find(|line| line.node == node);
         Ok(format!("{node}={}", line.with_context(|| format!("{node} is not in this cluster"))?.address))
+    }
+
+    fn status(&self) -> anyhow::Result<Vec<NodeStatus>> {
+        match control::send(self.dir, &Request::Status)? {
+            Response::Status(lines) => Ok(lines),
+            _ => bail!("the cluster is stopping"),
+        }
     }
 
     fn send(&self, request: &Request) -> anyhow::Result<()> {

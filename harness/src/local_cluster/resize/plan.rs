@@ -107,7 +107,8 @@ pub(super) enum PlanError {
     SmallGroup { voters: usize, needed: usize },
     #[error(
         "{group} would keep its data on {}, and the cluster has --replicas {replicas}\n\
-         hint: use `replace`, or first `grow NODE --group {group}`; to give up a replica, first run `ordeal kv member remove NODE`",
+         hint: use `replace`, name all nodes of {group}, or first `grow NODE --group {group}`; \
+         to give up a replica on purpose, first run `ordeal kv member remove NODE`",
         counted(*.voters, "node")
     )]
     BelowReplicas { group: GroupId, voters: usize, replicas: usize },
