@@ -257,7 +257,10 @@ impl Topology {
             }
             Membership::Learner => {
                 group.learners.insert(node);
-                plan.steps.push((id, MemberChange::AddLearner { node, address }));
+                let step = (id, MemberChange::AddLearner { node, address });
+                if !plan.steps.contains(&step) {
+                    plan.steps.push(step);
+                }
             }
             Membership::Voter => {
                 group.learners.remove(&node);

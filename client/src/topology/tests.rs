@@ -66,7 +66,7 @@ fn a_removal_is_planned_or_refused_as_a_whole() {
 #[test]
 fn a_replacement_keeps_every_replica() {
     for (groups, down, expected) in [
-        ("1 | 1", &[][..], "g0 learner n9, g1 learner n9, g1 n1 to n9, g0 learner n9, g0 n1 to n9"),
+        ("1 | 1", &[][..], "g0 learner n9, g1 learner n9, g1 n1 to n9, g0 n1 to n9"),
         ("+1 2 | +1 2", &[1], "g0 learner n9, g1 learner n9, g1 remove n1, g0 remove n1"),
         ("1 2 9 | 1 2", &[], "g1 learner n9, g1 n1 to n9, g0 remove n1"),
         ("1 2 9 | 1 2 9", &[], "n9 already votes in g1, which would lose a replica"),

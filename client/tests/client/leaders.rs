@@ -63,6 +63,18 @@ fn each_member_of_a_group_is_tried_until_the_leader_is_found() {
     assert_eq!(done.expect("the second one leads").0, second.node());
 }
 
+/// A replaced member never hears of its successor's leadership, and the handshakes may be out of date.
+#[test]
+fn a_leader_outside_the_known_members_of_its_group_is_found() {
+    let all: [_; 2] = slots();
+    let members = members(&all);
+    let [old, new] = all;
+    let old = old.start_with_groups(1, &members, |_| hint(None));
+    let new = new.start_with_groups(1, &members, |_| Action::Normal);
+    let done = client(&[old.address()], 10_000).put(b"k", b"v").expect("the new member leads");
+    assert_eq!(done.node, new.node());
+}
+
 #[test]
 fn a_hint_is_followed_however_little_time_is_left() {
     let (first, second) = follower_and_leader();

@@ -86,6 +86,13 @@ fn a_stopping_node_transfers_its_leaderships() {
 }
 
 #[test]
+fn a_joining_node_does_not_deny_a_group_that_it_has_not_heard_of() {
+    let group = GroupId(9);
+    let reply = with_joining_node(1).call(NodeId(2), RequestBody::ChangeMembers { group, change: add(3) });
+    assert_eq!(reply, [Reply::Refused(RefusalReason::NotLeader { group, leader: None })]);
+}
+
+#[test]
 fn invalid_membership_changes_are_rejected_with_a_reason() {
     let mut rig = Rig::single(2);
     let one = NodeId(1);
