@@ -43,7 +43,7 @@ pub struct UpArgs {
     /// Initial number of data groups; add more with: ordeal kv groups join g2=n4,n5,n6
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub(super) groups: Option<u32>,
-    /// Nodes per data group, assigned round-robin [default: all]
+    /// Nodes per data group, assigned round-robin; `grow` and `shrink` keep that many [default: all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     pub(super) replicas: Option<u32>,
     /// Number of shards.

@@ -161,14 +161,12 @@ impl Sequence {
     /// Kills the command soon after one of its steps, and sometimes restarts the cluster.
     fn interrupt(&mut self, resize: &Resize) {
         let steps = self.rng.random_range(0..10);
-        let delay = Duration::from_millis(self.rng.random_range(0..30));
         let mut command = ordeal(resize.line().split(' '));
         command.env("ORDEAL_CLUSTER", self.store.cluster.dir()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = ChildGuard(command.process_group(0).spawn().unwrap());
         let done = BufReader::new(child.0.stdout.as_mut().unwrap()).lines().take(steps).count();
-        thread::sleep(delay);
         killpg(Pid::from_raw(child.0.id().try_into().unwrap()), Signal::SIGKILL).unwrap();
-        println!("  {} is killed {delay:?} after step {done}", resize.line());
+        println!("  {} is killed after step {done}", resize.line());
         if self.rng.random_bool(0.4) {
             self.restart();
         }
@@ -276,8 +274,6 @@ fn write_until(endpoints: &str, round: u32, is_done: &AtomicBool) -> Contents {
         if client.put(&key, &key).is_ok() {
             written.insert(key.clone(), key);
         }
-        // Leaves the processor to the nodes.
-        thread::sleep(Duration::from_millis(10));
     }
     written
 }

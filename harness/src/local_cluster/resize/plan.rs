@@ -114,7 +114,7 @@ pub(super) enum PlanError {
     BelowReplicas { group: GroupId, voters: usize, replicas: usize },
     #[error(
         "{node} would hold about {bytes} bytes, and its quota is {quota_bytes}\n\
-         hint: first delete keys, or restart the cluster with a higher --node-arg=--quota-bytes=SIZE"
+         hint: first delete keys, or restart the cluster with a higher quota; `--node-arg` passes it to the nodes"
     )]
     OverQuota { node: NodeId, bytes: u64, quota_bytes: u64 },
 }
