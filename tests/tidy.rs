@@ -483,7 +483,7 @@ fn wire_violations(sources: &[Source]) -> Vec<String> {
             code_lines(source)
                 .filter(|(_, line)| {
                     let is_allowed = |rest: &str| {
-                        ["::wire", "::tls", "::duration", "::size", "::http"]
+                        ["::wire", "::tls", "::audience", "::duration", "::size", "::http"]
                             .iter()
                             .any(|it| rest.starts_with(it))
                     };

@@ -35,8 +35,8 @@ pub enum ClientError {
     /// The transaction is invalid. Nothing was sent.
     #[error(transparent)]
     Txn(#[from] TxnError),
-    /// Every endpoint belongs to another cluster or protocol, or a certificate is rejected. The operation had
-    /// no effect.
+    /// Every endpoint belongs to another cluster or protocol, or rejects our certificate or user. The
+    /// operation had no effect.
     #[error("no endpoint is usable; the last one, {0}")]
     Strangers(String),
     /// No node accepted the operation before the deadline. It had no effect.
@@ -166,7 +166,8 @@ impl LinkError {
                 | HandshakeRefusal::Cluster { .. }
                 | HandshakeRefusal::Layout { .. }
                 | HandshakeRefusal::Founders { .. }
-                | HandshakeRefusal::Directory { .. } => true,
+                | HandshakeRefusal::Directory { .. }
+                | HandshakeRefusal::OtherUser => true,
                 HandshakeRefusal::Node { .. } | HandshakeRefusal::Full => false,
             },
             LinkError::Io(error) => crate::tls::is_rejection(error),

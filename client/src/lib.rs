@@ -1,8 +1,8 @@
 //! The client side of an Ordeal cluster: the protocol ([`wire`]), a blocking [`Client`], a [`Pipeline`] for
 //! concurrent operations, and the `ordeal kv` commands ([`cli`]).
 //!
-//! The node uses only [`wire`], [`tls`], [`duration`] and [`size`], and can host the [`http`] gateway. The harness
-//! uses this crate's public API, so it sees no more of a node than any other client.
+//! The node uses only [`wire`], [`tls`], [`audience`], [`duration`] and [`size`], and can host the [`http`] gateway. The
+//! harness uses this crate's public API, so it sees no more of a node than any other client.
 //!
 //! ```text
 //! client    get, put, ...: sessions and sequence numbers
@@ -17,6 +17,7 @@
 
 mod admin;
 mod affinity;
+pub mod audience;
 mod backup;
 mod caller;
 mod classify;

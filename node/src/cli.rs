@@ -157,6 +157,9 @@ struct StartArgs {
     /// Also serve the HTTP API, /health, /livez and /metrics. A port alone means 127.0.0.1.
     #[arg(long, value_name = "[IP:]PORT", value_parser = http_address)]
     http: Option<SocketAddr>,
+    /// Answer every user of this machine. By default, a loopback port without TLS answers only you and root.
+    #[arg(long)]
+    share: bool,
     #[command(flatten)]
     tuning: Tuning,
     #[command(flatten)]
@@ -192,7 +195,7 @@ pub fn run(args: NodeArgs) -> ExitCode {
 fn start(args: StartArgs) -> ExitCode {
     stderr::log();
     crate::server::fit_allocators();
-    let (id, tuning, http) = (args.id, args.tuning, args.http);
+    let StartArgs { id, tuning, http, share, .. } = args;
     let tls = match NodeTls::load(&args.tls, id) {
         Ok(tls) => tls,
         Err(error) => return fail(&error.to_string(), error.hint(), EXIT_SET_UP),
@@ -216,7 +219,7 @@ fn start(args: StartArgs) -> ExitCode {
     disable_huge_pages();
     match server
         .follow_names(names)
-        .and_then(|()| server.set_access(tls, http))
+        .and_then(|()| server.set_access(tls, http, share))
         .and_then(|()| server.address())
     {
         Ok(address) => announce(id, address),

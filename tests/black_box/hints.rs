@@ -14,6 +14,7 @@ use super::{execute, ordeal};
 /// The commands that print the messages under a path, with their subcommands. The first match counts.
 const PRINTED_BY: &[(&str, &[&str])] = &[
     ("client/mapreduce", &["mr"]),
+    ("client/src/audience", &["node", "cluster", "serve"]),
     ("client/src/wire", &["node"]),
     ("client/src", &["kv"]),
     ("harness/core/src/crash_test", &["crash-test"]),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::audience::{Audience, REFUSAL};
 use crate::config::{ClientConfig, Prefer};
 use crate::tls::{NodeTls, Stream};
 use crate::wire::NodeId;
@@ -30,12 +31,18 @@ const STACK_BYTES: usize = 512 << 10;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Serves the API in the background until the process exits. `/metrics` reports the nodes at
-/// `config.endpoints`. With `tls`, HTTP clients need a certificate.
+/// `config.endpoints`. With `tls`, HTTP clients need a certificate. Without it, a loopback port answers only this
+/// process's user, unless it `is_shared`.
 ///
 /// # Errors
 /// If the thread cannot be started.
-pub fn serve(listener: TcpListener, config: ClientConfig, tls: Option<NodeTls>) -> io::Result<()> {
-    Gateway { api: Api::new(config, None), tls }.start(listener)
+pub fn serve(
+    listener: TcpListener,
+    config: ClientConfig,
+    tls: Option<NodeTls>,
+    is_shared: bool,
+) -> io::Result<()> {
+    Gateway { api: Api::new(config, None), tls }.start(listener, is_shared)
 }
 
 /// Serves the API from the process of `node`, which listens at `address`. With `tls`, the gateway uses the
@@ -48,12 +55,13 @@ pub fn serve_node(
     node: NodeId,
     address: SocketAddr,
     tls: Option<NodeTls>,
+    is_shared: bool,
 ) -> io::Result<()> {
     tls.iter().for_each(|tls| tls.dialer().clone().install());
     let mut config = ClientConfig::new([address.to_string()]);
     config.dial.insert(node, address.to_string());
     config.prefer = Some(Prefer::Node(node));
-    Gateway { api: Api::new(config, Some(node)), tls }.start(listener)
+    Gateway { api: Api::new(config, Some(node)), tls }.start(listener, is_shared)
 }
 
 struct Gateway {
@@ -62,27 +70,34 @@ struct Gateway {
 }
 
 impl Gateway {
-    fn start(self, listener: TcpListener) -> io::Result<()> {
+    fn start(self, listener: TcpListener, is_shared: bool) -> io::Result<()> {
+        let audience = Audience::of(listener.local_addr()?, is_shared || self.tls.is_some());
         let (gateway, mut slots) = (Arc::new(self), Slots::default());
         spawn(move || {
             loop {
-                match listener.accept().map(|(socket, _)| slots.admit(socket)) {
-                    Ok(Ok(slot)) => {
+                let Ok((socket, _)) = listener.accept() else {
+                    thread::sleep(ACCEPT_BACKOFF);
+                    continue;
+                };
+                if audience.admit(&socket).is_err() {
+                    gateway.refuse(&socket, &Response::rejected(403, &format!("this gateway {REFUSAL}")));
+                    continue;
+                }
+                match slots.admit(socket) {
+                    Ok(slot) => {
                         let (thread_gateway, thread_slot) = (Arc::clone(&gateway), Arc::clone(&slot));
                         if spawn(move || drop(thread_gateway.serve_connection(&thread_slot))).is_err() {
-                            gateway.refuse(&slot.socket);
+                            gateway.refuse(&slot.socket, &overloaded());
                         }
                     }
-                    Ok(Err(socket)) => gateway.refuse(&socket),
-                    Err(_) => thread::sleep(ACCEPT_BACKOFF),
+                    Err(socket) => gateway.refuse(&socket, &overloaded()),
                 }
             }
         })
     }
 
     /// Refuses a connection that gets no thread. A TLS handshake would block, so such a client gets no response.
-    fn refuse(&self, mut socket: &TcpStream) {
-        let response = overloaded();
+    fn refuse(&self, mut socket: &TcpStream, response: &Response) {
         self.api.count(response.status);
         if self.tls.is_none() && socket.set_nonblocking(true).is_ok() {
             // Closing with unread input would reset the connection.

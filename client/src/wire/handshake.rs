@@ -151,4 +151,7 @@ pub enum Refusal {
     /// The connection limit is reached.
     #[error("has reached its connection limit")]
     Full,
+    /// The connection comes from another user of the node's machine.
+    #[error("{}", crate::audience::REFUSAL)]
+    OtherUser,
 }

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use anyhow::{Context, anyhow};
 use clap::Args;
+use ordeal_client::audience::Audience;
 
 use super::output::print;
 use super::{CommandResult, StoreArgs, input_error, set_up_error};
@@ -28,6 +29,9 @@ pub struct ServeArgs {
     /// The port, or 0 for any [default: 7780, or any if that is taken]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
+    /// Answer every user of this machine, and not only you and root.
+    #[arg(long)]
+    share: bool,
     #[command(flatten)]
     store: StoreArgs,
 }
@@ -47,7 +51,8 @@ pub(super) fn execute(args: &ServeArgs) -> CommandResult {
             format!("listen on port {}\nhint: --port 0 takes any free port", args.port.unwrap_or(0))
         })
         .map_err(set_up_error)?;
-    print(&format!("http://{}/\n", listener.local_addr().map_err(set_up_error)?), 0)?;
+    let address = listener.local_addr().map_err(set_up_error)?;
+    print(&format!("http://{address}/\n"), 0)?;
     say(&format!("serving {}; Ctrl-C ends it", dir.display()));
-    crate::serve::run(&listener, dir)
+    crate::serve::run(&listener, Audience::of(address, args.share), dir)
 }

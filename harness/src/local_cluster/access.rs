@@ -1,14 +1,17 @@
-//! How clients reach a local cluster: its HTTP gateway, its published endpoints and `ordeal cluster env`.
+//! How clients reach a local cluster: its HTTP gateway, its Unix sockets, its published endpoints and
+//! `ordeal cluster env`.
 
 use std::collections::BTreeMap;
-use std::fs::{File, Metadata};
-use std::io::Write;
+use std::fs::{File, Metadata, Permissions};
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::net::UnixListener;
 use std::path::Path;
 
 use anyhow::Context;
 use clap::Args;
+use ordeal_client::audience::Audience;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::tls::NodeTls;
 use ordeal_client::wire::NodeId;
@@ -16,8 +19,9 @@ use ordeal_client::{ClientConfig, http};
 use ordeal_harness_core::internal::FILE_NAME;
 use ordeal_harness_store::internal::Certificates;
 use ordeal_history::display::counted;
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
-use super::{control, dir_flag, forward, is_default_dir, ports, print, quote, status};
+use super::{control, dir_flag, forward, is_default_dir, ports, print, quote, socket_path, status};
 use crate::run::progress::say;
 
 /// Holds the last default address of the gateway, which the next start tries first.
@@ -45,6 +49,7 @@ pub(super) fn publish(
     reserved: BTreeMap<NodeId, String>,
     (args, system): (&HttpArgs, Option<String>),
     certificates: Option<&Certificates>,
+    audience: Audience,
 ) -> anyhow::Result<File> {
     let mut cluster = LocalCluster::default();
     cluster.endpoints = members.values().cloned().collect();
@@ -62,9 +67,21 @@ pub(super) fn publish(
         cluster.http = Some(format!("{}://{address}", if tls.is_some() { "https" } else { "http" }));
         // The gateway tries the addresses of later nodes once all of these have left.
         let config = ClientConfig { dial: reserved, ..ClientConfig::new(&cluster.endpoints) };
-        http::serve(listener, config, tls).context("start the HTTP API")?;
+        http::serve(listener, config, tls, audience == Audience::Anyone).context("start the HTTP API")?;
     }
     cluster.publish(dir).with_context(|| format!("write the endpoints to {}", dir.display()))
+}
+
+/// Creates a Unix socket to which only this user and root can connect, whatever the umask and the directory's mode.
+pub(super) fn listen_privately(dir_handle: &File, name: &str) -> io::Result<UnixListener> {
+    let path = socket_path(dir_handle, name);
+    let socket =
+        rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    rustix::net::bind(&socket, &SocketAddrUnix::new(&path)?)?;
+    // Nobody can connect before it listens.
+    std::fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+    rustix::net::listen(&socket, nix::libc::SOMAXCONN)?;
+    Ok(socket.into())
 }
 
 /// Returns the cluster that runs in `dir`.

@@ -202,7 +202,7 @@ impl Control {
             }
             _ => {}
         }
-        let listener = UnixListener::bind(socket_path(&dir_handle, SOCKET))
+        let listener = super::access::listen_privately(&dir_handle, SOCKET)
             .with_context(|| format!("listen on {}", path.display()))?;
         Ok(Control { listener, path })
     }

@@ -4,7 +4,7 @@
 use std::io::{self, IoSlice, IoSliceMut, IsTerminal, Read};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -53,7 +53,7 @@ pub(super) fn run(dir: &Path, node: NodeId, words: &[String]) -> anyhow::Result<
 /// Serves such requests in the background, each on a thread of its own.
 pub(super) fn serve(dir: &Path, cluster: &Arc<SharedCluster>) -> anyhow::Result<()> {
     let _stale = std::fs::remove_file(dir.join(SOCKET));
-    let listener = UnixListener::bind(socket_path(&std::fs::File::open(dir)?, SOCKET))
+    let listener = super::access::listen_privately(&std::fs::File::open(dir)?, SOCKET)
         .with_context(|| format!("listen on {}", dir.join(SOCKET).display()))?;
     let names = NodeNames::of(&cluster.read().system().capabilities());
     let cluster = Arc::downgrade(cluster);

@@ -1,17 +1,18 @@
 //! Forwards one loopback port per node into the sandbox.
 //!
 //! A shell cannot reach the nodes' network namespaces, but it shares their file system. The outer process
-//! passes each connection through a Unix socket to the inner process, which dials the node.
+//! passes each connection through a Unix socket to the inner process, which dials the node. Only the outer process can
+//! tell which user has connected, so it decides who is served.
 //!
 //! ```text
 //!   shell ──tcp──▶ outer, 127.0.0.1:port ──unix, forward-n2.sock──▶ inner ──tcp──▶ n2, 10.77.0.2:7000
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
@@ -19,9 +20,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use ordeal_client::audience::{Audience, Stranger};
 use ordeal_client::wire::NodeId;
 
-use super::socket_path;
+use super::{access, socket_path};
+use crate::run::progress::say;
 
 /// The limit on concurrent connections, which cost three threads each. It is per node, so that a paused node
 /// does not block the others.
@@ -30,6 +33,7 @@ const CONNECTIONS_MAX: usize = 256;
 const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping cluster may take to release its ports.
 const REBIND_TIMEOUT: Duration = Duration::from_secs(1);
+const SHARE_HINT: &str = "hint: `ordeal cluster up --share` admits all local users";
 
 /// The outer side: binds a loopback port for each node and forwards in the background. Reuses the addresses
 /// in `previous` if they are free.
@@ -40,6 +44,7 @@ pub fn listen(
     dir: &Path,
     nodes: &[NodeId],
     previous: &BTreeMap<NodeId, String>,
+    audience: Audience,
 ) -> anyhow::Result<BTreeMap<NodeId, String>> {
     let mut addresses = BTreeMap::new();
     for &node in nodes {
@@ -49,18 +54,30 @@ pub fn listen(
             None => TcpListener::bind("127.0.0.1:0").context("bind a loopback port")?,
         };
         addresses.insert(node, listener.local_addr()?.to_string());
-        relay(listener, dir, node.to_string())?;
+        relay(listener, dir, node.to_string(), audience)?;
     }
     Ok(addresses)
 }
 
 /// Passes the connections of a listener to the inner side, in the background.
-pub fn relay(listener: TcpListener, dir: &Path, channel: String) -> io::Result<()> {
+pub fn relay(listener: TcpListener, dir: &Path, channel: String, audience: Audience) -> io::Result<()> {
     let (dir, open) = (dir.to_owned(), Arc::default());
     let relay = thread::Builder::new().name(format!("forward-{channel}")).spawn(move || {
+        // A refused client may retry many times per second.
+        let mut reported = BTreeSet::new();
         for stream in listener.incoming().flatten() {
-            let (dir, channel) = (dir.clone(), channel.clone());
-            spawn_limited(&open, move || forward_to_sandbox(&stream, &channel, &dir));
+            match audience.admit(&stream) {
+                Ok(()) => {
+                    let (dir, channel) = (dir.clone(), channel.clone());
+                    spawn_limited(&open, move || forward_to_sandbox(&stream, &channel, &dir));
+                }
+                Err(Stranger::Gone) => {}
+                Err(stranger) => {
+                    if reported.insert(stranger.to_string()) {
+                        say(&format!("warning: refused a connection to {channel}: {stranger}\n{SHARE_HINT}"));
+                    }
+                }
+            }
         }
     });
     relay.map(drop)
@@ -90,7 +107,7 @@ pub fn accept(dir: &Path, targets: impl IntoIterator<Item = (impl ToString, Stri
         let channel = channel.to_string();
         let path = dir.join(socket(&channel));
         let _removed = std::fs::remove_file(&path);
-        let listener = UnixListener::bind(socket_path(&dir_handle, &socket(&channel)))
+        let listener = access::listen_privately(&dir_handle, &socket(&channel))
             .with_context(|| format!("listen on {}", path.display()))?;
         let open = Arc::default();
         thread::Builder::new().name(format!("forward-{channel}")).spawn(move || {
@@ -204,7 +221,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let (node, target) = node();
         accept(dir.path(), BTreeMap::from([(NodeId(2), target)])).expect("inner");
-        let outer = listen(dir.path(), &[NodeId(2), NodeId(3)], &BTreeMap::new()).expect("outer");
+        let outer =
+            listen(dir.path(), &[NodeId(2), NodeId(3)], &BTreeMap::new(), Audience::Owner).expect("outer");
         let echo = echo(node);
         is_echoed(&outer[&NodeId(2)], "hello\nworld");
         echo.join().expect("echo");
@@ -224,7 +242,7 @@ mod tests {
         let free = free.expect("its address").to_string();
         let (_occupant, taken) = node();
         let previous = BTreeMap::from([(NodeId(1), free.clone()), (NodeId(2), taken.clone())]);
-        let outer = listen(dir.path(), &[NodeId(1), NodeId(2)], &previous).expect("outer");
+        let outer = listen(dir.path(), &[NodeId(1), NodeId(2)], &previous, Audience::Owner).expect("outer");
         assert_eq!(outer[&NodeId(1)], free);
         assert_ne!(outer[&NodeId(2)], taken);
     }
@@ -236,7 +254,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let ((paused, first), (healthy, second)) = (node(), node());
         accept(dir.path(), BTreeMap::from([(NodeId(1), first), (NodeId(2), second)])).expect("inner");
-        let outer = listen(dir.path(), &[NodeId(1), NodeId(2)], &BTreeMap::new()).expect("outer");
+        let outer =
+            listen(dir.path(), &[NodeId(1), NodeId(2)], &BTreeMap::new(), Audience::Owner).expect("outer");
         let abandoned = (0..CONNECTIONS_MAX).map(|_| {
             let _client = TcpStream::connect(&outer[&NodeId(1)]).expect("connect");
             paused.accept().expect("the connection is forwarded")

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
 use anyhow::Context;
+use ordeal_client::audience::Audience;
 use ordeal_client::wire::NodeId;
 use ordeal_harness_core::internal::NodeNames;
 use serde::{Deserialize, Serialize};
@@ -31,7 +32,12 @@ impl PublishedPort {
 }
 
 /// Binds the ports on the host. One that is taken, as by another replica, is replaced by a free one.
-pub(super) fn listen(dir: &Path, system: &ExternalSystem, nodes: &[NodeId]) -> anyhow::Result<()> {
+pub(super) fn listen(
+    dir: &Path,
+    system: &ExternalSystem,
+    nodes: &[NodeId],
+    audience: Audience,
+) -> anyhow::Result<()> {
     let (names, mut published) = (NodeNames::of(&system.capabilities()), Vec::new());
     for &node in nodes {
         for (host, port) in system.published_ports(node) {
@@ -41,7 +47,7 @@ pub(super) fn listen(dir: &Path, system: &ExternalSystem, nodes: &[NodeId]) -> a
                 TcpListener::bind("127.0.0.1:0").context("bind a loopback port")
             })?;
             let entry = PublishedPort { node, name, port, address: listener.local_addr()?.to_string() };
-            forward::relay(listener, dir, entry.channel())?;
+            forward::relay(listener, dir, entry.channel(), audience)?;
             published.push(entry);
         }
     }

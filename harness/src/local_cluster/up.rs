@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::sys::signal::Signal;
+use ordeal_client::audience::Audience;
 use ordeal_client::wire::NodeId;
 use ordeal_harness_core::internal::{FILE_NAME, NodeNames, has_signal, nanos};
 use ordeal_harness_store::internal::Certificates;
@@ -25,7 +26,7 @@ use super::schedule::ScheduleFile;
 use super::{TLS, WRITABLE, detach, dir_flag, exec, forward, ports, quarantine, unsaved};
 use crate::cluster::{Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::{self, Disks};
-use crate::lab::{Lab, LabKind, NetChoice, choose, is_inside, reexec_inside};
+use crate::lab::{Lab, LabKind, NetChoice, ProxyLab, choose, is_inside, reexec_inside};
 use crate::run::progress::say;
 use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
@@ -63,6 +64,9 @@ pub struct UpArgs {
     pub(super) simulated_disk: bool,
     #[command(flatten)]
     http: HttpArgs,
+    /// Answer every user of this machine. By default, the ports of a cluster without TLS answer only you and root.
+    #[arg(long)]
+    share: bool,
     /// The network between the nodes.
     #[arg(long, value_enum, default_value_t)]
     net: NetChoice,
@@ -118,11 +122,12 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let tls = args.dir.join(TLS);
     let certificates = (args.tls || tls.exists()).then(|| Certificates::open(&tls, &manifest.node_ids()));
     let certificates = certificates.transpose()?;
+    let audience = if args.share || certificates.is_some() { Audience::Anyone } else { Audience::Owner };
     let reserved = if external.is_some() { Vec::new() } else { manifest.reserved_ids() };
     let networked = [manifest.node_ids(), reserved.clone()].concat();
     let publish = |addresses: BTreeMap<NodeId, String>| {
         let (later, members) = addresses.into_iter().partition(|(node, _)| reserved.contains(node));
-        access::publish(&args.dir, &members, later, (&args.http, name), certificates.as_ref())
+        access::publish(&args.dir, &members, later, (&args.http, name), certificates.as_ref(), audience)
     };
     if choice.kind == LabKind::Kernel && !is_inside() {
         drop(control);
@@ -132,18 +137,22 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         let path = args.dir.join(FORWARDED);
         let previous: Option<BTreeMap<NodeId, String>> =
             std::fs::read(&path).ok().and_then(|list| serde_json::from_slice(&list).ok());
-        let forwarded = forward::listen(&args.dir, &networked, &previous.unwrap_or_default())?;
+        let forwarded = forward::listen(&args.dir, &networked, &previous.unwrap_or_default(), audience)?;
         std::fs::write(&path, serde_json::to_string(&forwarded)?)
             .with_context(|| format!("write {}", path.display()))?;
-        external.iter().try_for_each(|system| ports::listen(&args.dir, system, &manifest.node_ids()))?;
+        external
+            .iter()
+            .try_for_each(|system| ports::listen(&args.dir, system, &manifest.node_ids(), audience))?;
         let _published = publish(forwarded)?;
         return reexec_inside(&choice);
     }
     say(&format!("network backend: {}: {}", choice.kind, choice.why));
-    let inner = crate::lab::open(choice.kind, &networked)?;
     let lab: Arc<dyn Lab> = match choice.kind {
-        LabKind::Kernel => Arc::new(Forwarded::new(inner, &args.dir, external.as_ref())?),
-        LabKind::Proxy => inner,
+        LabKind::Kernel => {
+            let inner = crate::lab::open(choice.kind, &networked)?;
+            Arc::new(Forwarded::new(inner, &args.dir, external.as_ref())?)
+        }
+        LabKind::Proxy => Arc::new(ProxyLab::for_clients(&networked, audience)?),
     };
     let _published = if is_inside() { None } else { Some(publish(lab.members())?) };
     let current = manifest.with_node_args(&args.node_arg);

@@ -15,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{MsgFlags, recv};
+use ordeal_client::audience::{Audience, REFUSAL};
 use ordeal_harness_core::internal::Lock;
 use percent_encoding::percent_decode_str;
 
@@ -75,7 +76,11 @@ pub(super) struct Error {
 struct IdleConnections(Mutex<VecDeque<Arc<TcpStream>>>);
 
 /// Answers each connection on a thread of its own.
-pub(super) fn serve(listener: &TcpListener, respond: &(dyn Fn(&Request) -> Response + Sync)) -> ! {
+pub(super) fn serve(
+    listener: &TcpListener,
+    audience: Audience,
+    respond: &(dyn Fn(&Request) -> Response + Sync),
+) -> ! {
     let open = AtomicUsize::new(0);
     let idle = &IdleConnections::default();
     thread::scope(|scope| {
@@ -85,6 +90,10 @@ pub(super) fn serve(listener: &TcpListener, respond: &(dyn Fn(&Request) -> Respo
                 thread::sleep(ACCEPT_BACKOFF);
                 continue;
             };
+            if audience.admit(&socket).is_err() {
+                let _closed = refuse(&socket);
+                continue;
+            }
             let socket = Arc::new(socket);
             idle.insert(&socket);
             let open = &open;
@@ -214,6 +223,15 @@ impl Error {
         let body = Body::Text(self.message + "\n");
         Response { status: self.status, content_type: TEXT, trust: Trust::Inert, body }
     }
+}
+
+/// Turns another user away without waiting, so that they occupy no thread.
+fn refuse(mut socket: &TcpStream) -> io::Result<()> {
+    socket.set_nonblocking(true)?;
+    // Closing with unread input would reset the connection.
+    let mut start = [0; 4096];
+    let _not_yet_sent = socket.read(&mut start);
+    Error::new(403, format!("this server {REFUSAL}")).plain().write(socket, !start.starts_with(b"HEAD "))
 }
 
 fn answer(

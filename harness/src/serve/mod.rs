@@ -26,6 +26,8 @@ mod pages;
 use std::net::TcpListener;
 use std::path::PathBuf;
 
+use ordeal_client::audience::Audience;
+
 use catalog::Catalog;
 use drawing::{Drawing, QUICK_TIME};
 use files::Root;
@@ -40,14 +42,14 @@ struct Server {
 }
 
 /// Serves `dir`, which must be canonical, until the process ends.
-pub(crate) fn run(listener: &TcpListener, dir: PathBuf) -> ! {
+pub(crate) fn run(listener: &TcpListener, audience: Audience, dir: PathBuf) -> ! {
     let server = Server {
         root: Root::new(dir),
         catalog: Catalog::default(),
         drawing: Drawing::new(QUICK_TIME),
         slow_pages: SlowPages::default(),
     };
-    http::serve(listener, &|request| {
+    http::serve(listener, audience, &|request| {
         server.respond(request).unwrap_or_else(|error| layout::error_page(&error))
     })
 }

@@ -14,6 +14,7 @@ use std::time::Instant;
 use mio::event::Event as Readiness;
 use mio::net::TcpStream;
 use mio::{Registry, Token};
+use ordeal_client::audience::{Audience, Stranger};
 use ordeal_client::tls::{NodeTls, Stream};
 use ordeal_client::wire::{
     Answer, ClusterId, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId, RefusalReason, Reply,
@@ -78,6 +79,7 @@ pub(super) enum ClientGate {
 pub(super) struct Incoming {
     admission: Admission,
     pub(super) tls: Option<NodeTls>,
+    pub(super) audience: Audience,
     /// By token. Tokens are never reused, so they also identify clients to the engine.
     inbounds: BTreeMap<usize, Inbound>,
     next_token: usize,
@@ -98,10 +100,11 @@ pub(super) struct Incoming {
 
 impl Incoming {
     /// Creates an empty set, with tokens starting at `first_token`.
-    pub(super) fn new(admission: Admission, first_token: usize, now: Instant) -> Self {
+    pub(super) fn new(admission: Admission, audience: Audience, first_token: usize, now: Instant) -> Self {
         Incoming {
             admission,
             tls: None,
+            audience,
             inbounds: BTreeMap::new(),
             next_token: first_token,
             ready: Vec::new(),
@@ -142,9 +145,29 @@ impl Incoming {
             .and_then(|connection| connection.set_nodelay().map(|()| connection));
         match connection {
             Ok(connection) => {
-                self.inbounds.insert(token, Inbound::new(connection, now));
+                let mut inbound = Inbound::new(connection, now);
+                let screened = self.screen(&mut inbound, now);
+                self.inbounds.insert(token, inbound);
+                if let Err(end) = screened {
+                    self.end(token, &end, registry, events);
+                }
             }
             Err(error) => debug!(%remote, reason = %error, "cannot set up an accepted connection"),
+        }
+    }
+
+    /// Refuses a new connection from outside the audience, without waiting for its hello.
+    fn screen(&mut self, inbound: &mut Inbound, now: Instant) -> Result<(), End> {
+        match self.audience.admit(inbound.connection.stream().socket()) {
+            Ok(()) => Ok(()),
+            Err(Stranger::Gone) => Err(End::Closed),
+            Err(Stranger::Unknown(error)) => Err(End::Handshake(format!("its user is unknown: {error}"))),
+            Err(Stranger::User(user)) => {
+                if self.refused.is_new(format!("user {user}")) {
+                    warn!(user, "connection of another user refused; hint: --share admits all local users");
+                }
+                inbound.refuse(&HandshakeRefusal::OtherUser, GroupId(0), None, now)
+            }
         }
     }
 

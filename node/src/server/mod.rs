@@ -48,6 +48,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token, Waker};
+use ordeal_client::audience::Audience;
 use ordeal_client::wire::{Answer, GroupId, Kind, NodeId, Reply, RequestBody};
 use ordeal_wal::{Begun, Synced};
 use rand::SeedableRng;
@@ -206,6 +207,7 @@ impl Server {
         let quarantine = quarantine(&monitor, &engine, now);
         let losses = Losses::found(&engine.status(0, 0), now);
 
+        let audience = Audience::of(listener.local_addr().map_err(loop_error("listener"))?, false);
         let (poll, listener, waker) = open_poll(listener)?;
 
         // Nodes that share a seed must not reconnect in lockstep.
@@ -223,7 +225,7 @@ impl Server {
         let admission = Admission::new(us, origin, &engine, &local, storage.known_peers()?);
         let mut links = Links::new(local, dial, flags, FIRST_LINK, rng);
         links.set_members(engine.members(), poll.registry(), now);
-        let incoming = Incoming::new(admission, FIRST_LINK + LINKS_MAX, now);
+        let incoming = Incoming::new(admission, audience, FIRST_LINK + LINKS_MAX, now);
         let snapshots = SnapshotThread::start(storage.snapshots(), Arc::clone(&waker))?;
         let disk = Disk::start(storage, &waker)?;
         Ok(Server {

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ordeal_client::audience::Audience;
+
 /// Long enough for the client to retry a delayed request and move on to later ones.
 const DELAY: Duration = Duration::from_secs(1);
 
@@ -20,7 +22,7 @@ pub(super) struct ReplyLoss {
     pub(super) lost: AtomicU64,
 }
 
-/// Listens on loopback until it is dropped.
+/// Listens on loopback, for this process's user, until it is dropped.
 pub(super) struct Relay {
     pub(super) address: SocketAddr,
     closed: Arc<AtomicBool>,
@@ -34,7 +36,7 @@ impl Relay {
         std::thread::Builder::new().name("relay".to_owned()).spawn(move || {
             for client in listener.incoming().take_while(|_| !closed.load(Ordering::SeqCst)).flatten() {
                 // Retries are turned away until the loss ends. Any error also just closes the connection.
-                if !loss.enabled.load(Ordering::Relaxed) {
+                if !loss.enabled.load(Ordering::Relaxed) && Audience::Owner.admit(&client).is_ok() {
                     let (node, loss) = (node.clone(), Arc::clone(&loss));
                     let _ = std::thread::Builder::new().spawn(move || forward(&client, &node, &loss));
                 }

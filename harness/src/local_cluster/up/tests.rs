@@ -72,6 +72,7 @@ fn an_unwritable_directory_gives_a_hint() {
         tls: false,
         simulated_disk: false,
         http: HttpArgs::default(),
+        share: false,
         net: NetChoice::Proxy,
         node_bin: None,
         node_arg: vec![],

@@ -30,6 +30,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, getsockname, socket};
+use ordeal_client::audience::Audience;
 
 use self::frames::FrameFaults;
 pub use self::profile::{CutMode, FaultProfile};
@@ -67,12 +68,21 @@ pub struct ProxyLab {
 }
 
 impl ProxyLab {
-    /// Opens a listener for every link and every node and starts the thread that serves them.
+    /// Opens a listener for every link and every node and starts the thread that serves them. They answer only this
+    /// process's user.
     ///
     /// # Errors
     /// If a socket or the thread cannot be created.
     pub fn new(nodes: &[NodeId]) -> anyhow::Result<ProxyLab> {
-        ProxyLab::open(nodes, None)
+        ProxyLab::for_clients(nodes, Audience::Owner)
+    }
+
+    /// Like [`ProxyLab::new`], with this audience for the clients' listeners.
+    ///
+    /// # Errors
+    /// As [`ProxyLab::new`].
+    pub fn for_clients(nodes: &[NodeId], clients: Audience) -> anyhow::Result<ProxyLab> {
+        ProxyLab::open(nodes, None, clients)
     }
 
     /// Like [`ProxyLab::new`], for nodes that speak the store's wire protocol. Frames are counted, and can be
@@ -81,13 +91,13 @@ impl ProxyLab {
     /// # Errors
     /// As [`ProxyLab::new`].
     pub fn framed(nodes: &[NodeId], seed: u64) -> anyhow::Result<ProxyLab> {
-        ProxyLab::open(nodes, Some(FrameFaults::new(seed)))
+        ProxyLab::open(nodes, Some(FrameFaults::new(seed)), Audience::Owner)
     }
 
-    fn open(nodes: &[NodeId], net: Option<FrameFaults>) -> anyhow::Result<ProxyLab> {
+    fn open(nodes: &[NodeId], net: Option<FrameFaults>, clients: Audience) -> anyhow::Result<ProxyLab> {
         let links = all_links(nodes).into_iter().map(Route::Link);
         let routes = links.chain(nodes.iter().map(|&node| Route::Client(node)));
-        let switch = Switch::new(routes, net).context("open the proxy's listeners")?;
+        let switch = Switch::new(routes, net, clients).context("open the proxy's listeners")?;
         let (routes, handle) = (switch.addresses(), Arc::clone(&switch.handle));
         let thread = std::thread::Builder::new().name("proxy".to_owned()).spawn(move || switch.run());
         Ok(ProxyLab {

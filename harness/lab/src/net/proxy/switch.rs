@@ -10,6 +10,7 @@ use anyhow::Context;
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token, Waker};
+use ordeal_client::audience::Audience;
 
 use super::frames::FrameFaults;
 use super::pair::{Far, Pair, Progress};
@@ -71,6 +72,8 @@ pub(super) struct Switch {
     poll: Poll,
     pub(super) handle: Arc<Handle>,
     listeners: Vec<(Route, TcpListener)>,
+    /// Whom the clients' routes answer. The links answer only the owner.
+    clients: Audience,
     pairs: BTreeMap<usize, Pair>,
     next_pair: usize,
     runnable: BTreeSet<usize>,
@@ -86,7 +89,11 @@ pub(super) struct Switch {
 }
 
 impl Switch {
-    pub(super) fn new(routes: impl Iterator<Item = Route>, net: Option<FrameFaults>) -> io::Result<Switch> {
+    pub(super) fn new(
+        routes: impl Iterator<Item = Route>,
+        net: Option<FrameFaults>,
+        clients: Audience,
+    ) -> io::Result<Switch> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
         let mut listeners = Vec::new();
@@ -100,6 +107,7 @@ impl Switch {
             poll,
             handle,
             listeners,
+            clients,
             pairs: BTreeMap::new(),
             next_pair: 0,
             runnable: BTreeSet::new(),
@@ -245,6 +253,15 @@ impl Switch {
     }
 
     fn admit(&mut self, route: Route, stream: TcpStream, peer: SocketAddr) {
+        // A node sees only the proxy's user.
+        let audience = match route {
+            Route::Client(_) => self.clients,
+            Route::Link(_) => Audience::Owner,
+        };
+        if let Err(stranger) = audience.admit(&stream) {
+            tracing::debug!(%stranger, ?route, "the proxy refuses a connection");
+            return;
+        }
         let probe = self.handle.probes.locked().get(&peer.port()).copied();
         let far = match probe {
             Some(None) => Far::Echo(peer.port()),

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use ordeal_client::audience::Audience;
 
 use super::ProxyLab;
 use crate::net::impairment::stats::ProbeStats;
@@ -29,7 +30,8 @@ impl ProxyLab {
         let start = Instant::now();
         let mut far = loop {
             match listener.accept() {
-                Ok((far, _)) => break far,
+                Ok((far, _)) if Audience::Owner.admit(&far).is_ok() => break far,
+                Ok(_) => {}
                 Err(error)
                     if error.kind() == io::ErrorKind::WouldBlock && start.elapsed() < PROBE_TIMEOUT =>
                 {
