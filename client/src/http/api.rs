@@ -161,6 +161,11 @@ impl Api {
     }
 }
 
+/// Whether the answer to a request needs no majority.
+pub(super) fn is_probe(request: &Request) -> bool {
+    matches!(request.path.as_str(), "/livez" | "/metrics")
+}
+
 fn get(client: &mut Client, key: &[u8], request: &Request, conditions: &Conditions) -> Handled {
     let level = match request.parameter("read-level") {
         None | Some(b"linearizable") => ReadLevel::Linearizable,

@@ -28,6 +28,7 @@ const TRANSFER_TIME_MAX: Duration = Duration::from_secs(30);
 const LINGER_TIME: Duration = Duration::from_secs(1);
 /// Thread stacks count towards a node's memory limit.
 const STACK_BYTES: usize = 512 << 10;
+const BACKLOG: i32 = 1_024;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Serves the API in the background until the process exits. `/metrics` reports the nodes at
@@ -72,6 +73,8 @@ struct Gateway {
 impl Gateway {
     fn start(self, listener: TcpListener, is_shared: bool) -> io::Result<()> {
         let audience = Audience::of(listener.local_addr()?, is_shared || self.tls.is_some());
+        // Beyond the standard library's short backlog, a connection is retried only after a second.
+        rustix::net::listen(&listener, BACKLOG)?;
         let (gateway, mut slots) = (Arc::new(self), Slots::default());
         spawn(move || {
             loop {
@@ -117,10 +120,11 @@ impl Gateway {
             let time = if slot.is_evicted() { LINGER_TIME } else { TRANSFER_TIME_MAX };
             stream.get_mut().socket_mut().allow(time);
             response.write(stream.get_mut(), framing)?;
-            slot.wait(Shutdown::Read);
             if !framing.keep_alive {
+                slot.linger();
                 break;
             }
+            slot.wait(Shutdown::Read);
         }
         let stream = stream.get_mut();
         stream.socket_mut().allow(LINGER_TIME);
@@ -143,8 +147,17 @@ impl Gateway {
             return (slot.is_evicted() && !slot.is_persistent).then(|| (overloaded(), last));
         }
         slot.wait(Shutdown::Read);
-        let request = match Request::read(stream) {
-            _ if !slot.execute() => return Some((overloaded(), last)),
+        let request = Request::read(stream);
+        let _permit = if request.as_ref().is_ok_and(api::is_probe) {
+            // It has arrived, so it is answered even if its connection has just been evicted.
+            slot.execute();
+            None
+        } else if let Some(permit) = slot.execute_call() {
+            Some(permit)
+        } else {
+            return Some((overloaded(), last));
+        };
+        let request = match request {
             Ok(request) if is_cross_origin(&request, is_local) => {
                 return Some((Response::rejected(403, "requests from web pages are refused"), last));
             }
@@ -160,7 +173,7 @@ impl Gateway {
         if request.is_read() {
             slot.wait(Shutdown::Both);
         }
-        let keep_alive = request.keep_alive && slot.is_persistent;
+        let keep_alive = request.keep_alive && slot.is_persistent && !slot.is_evicted();
         Some((response, Framing { with_body: request.method != "HEAD", keep_alive }))
     }
 }

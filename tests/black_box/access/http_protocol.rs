@@ -197,6 +197,27 @@ fn idle_and_stalled_connections_lock_nobody_out_and_refusals_are_counted() {
 }
 
 #[test]
+fn probes_are_answered_while_requests_wait_for_a_lost_majority() {
+    let (dir, [own, absent, http]) = (tempfile::tempdir().unwrap(), ports());
+    let members = [format!("--member=n1=127.0.0.1:{own}"), format!("--member=n2=127.0.0.1:{absent}")];
+    let _node = start(dir.path(), 1, own, &[&members[..], &[format!("--http={http}")]].concat());
+    let gateway = Gateway(format!("127.0.0.1:{http}"));
+    let requests = ["PUT /v1/kv/k", "GET /v1/kv/k", "GET /health"]
+        .map(|line| format!("{line}?timeout=5m HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n"));
+    let mut waiting = Vec::new();
+    wait_until("the gateway is full", || {
+        waiting.extend(requests.iter().cycle().take(50).map(|request| gateway.open(request)));
+        let reply = gateway.call("GET /v1/kv/k?timeout=1ms", "", "");
+        waiting.len() >= 200 && reply.header("Retry-After").is_some()
+    });
+    for _ in 0..5 {
+        waiting.extend(requests.iter().cycle().take(20).map(|request| gateway.open(request)));
+        assert_eq!(gateway.call("GET /livez?timeout=30s", "", "").status(), 200);
+        assert_eq!(gateway.call("GET /metrics", "", "").status(), 200);
+    }
+}
+
+#[test]
 fn a_removed_node_is_unhealthy() {
     let (dir, [first, second, http]) = (tempfile::tempdir().unwrap(), ports());
     let mut flags = vec![format!("--member=n1=127.0.0.1:{first}"), format!("--member=n2=127.0.0.1:{second}")];
