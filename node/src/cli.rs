@@ -19,7 +19,7 @@ use ordeal_client::wire::{ClusterId, NodeId};
 use ordeal_wal::SyncMode;
 use tracing::warn;
 
-use crate::config::{NodeConfig, Tuning, parse_size};
+use crate::config::{NodeConfig, Tuning, UNRESOLVED, parse_size};
 use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::inspect;
 use crate::server::{Server, ServerError};
@@ -318,9 +318,12 @@ impl StartArgs {
 fn replacement(config: &NodeConfig, newest: NodeId) -> String {
     let NodeConfig { node, cluster, listen, members, .. } = config;
     let layout = config.layout();
-    let others: Vec<String> =
-        members.iter().filter(|(id, _)| *id != node).map(|(_, address)| address.to_string()).collect();
-    if others.is_empty() && !config.join {
+    let others: Vec<String> = members
+        .iter()
+        .filter(|&(id, address)| id != node && *address != UNRESOLVED)
+        .map(|(_, address)| address.to_string())
+        .collect();
+    if members.len() == 1 && !config.join {
         return "no other node has its data, unless nodes were added later: restore a backup with `ordeal node restore`"
             .to_owned();
     }

@@ -1,16 +1,14 @@
 //! The commands for stopped nodes' data directories: `ordeal node backup`, `restore` and `adopt`.
 
 use std::io::{self, Write};
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use ordeal_client::wire::address::resolve_member;
 use ordeal_client::wire::backup::{self, Header, ReadError, Reader, Record};
 use ordeal_client::wire::{ClusterId, KeyValue, NodeId};
 
-use super::{EXIT_SET_UP, EXIT_USAGE, fail, unique};
+use super::{EXIT_SET_UP, EXIT_USAGE, fail, peers, unique};
 use crate::config::NodeConfig;
 use crate::engine::Seed;
 use crate::inspect::salvage::{Salvage, data_dir};
@@ -64,8 +62,8 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// A member of the new cluster. Repeat for every member, including this node.
-    #[arg(long = "member", value_name = "NODE=HOST:PORT", value_parser = resolve_member, required = true)]
-    members: Vec<(NodeId, SocketAddr)>,
+    #[arg(long = "member", value_name = "NODE=HOST:PORT", value_parser = peers::parse, required = true)]
+    members: Vec<(NodeId, String)>,
     /// Data groups of the new cluster.
     #[arg(long, default_value_t = 1)]
     groups: u32,
@@ -173,7 +171,7 @@ impl RestoreArgs {
         if self.cluster == header.cluster {
             return Err(format!("--cluster {} is the id of the backup's cluster", self.cluster));
         }
-        let members = unique("--member", self.members.clone())?;
+        let members = peers::resolve_founders(&unique("--member", self.members.clone())?);
         let config = NodeConfig {
             groups: self.groups,
             replicas: self.replicas,

@@ -1,7 +1,7 @@
 //! Turns the hosts of `--member` and `--dial` into addresses at start-up.
 //!
-//! A peer that is down may have no name, and must not keep this node from starting. The exception is the first start of a
-//! founding member: the initial addresses become replicated state, so all founders must begin with the same ones.
+//! A peer that is down, or has not been created yet, may have no name. That must not keep this node from starting, so a
+//! founder without an address is recorded as [`UNRESOLVED`]. A node waits only for its own name, which it advertises.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use tracing::warn;
 use crate::config::UNRESOLVED;
 use crate::storage::recorded_first_members;
 
-/// Lookups of a name that a start depends on. The containers of a new cluster appear one by one.
+/// Lookups of a node's own name. That of a container may appear a moment after it has started.
 const LOOKUPS_MAX: u32 = 60;
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -56,8 +56,11 @@ pub(super) fn resolve_members(
     for (&node, host) in hosts {
         let address = match resolve(host) {
             Ok(address) => Some(address),
-            Err(error) if node == own => return Err(format!("--member {node}: {error}")),
-            Err(_) if is_founding => Some(await_name(node, host)?),
+            Err(_) if node == own => Some(await_name(node, host)?),
+            Err(_) if is_founding => {
+                warn_unresolved(node, host);
+                Some(UNRESOLVED)
+            }
             Err(_) => {
                 warn_unresolved(node, host);
                 // A flag with the initial address does not override the log.
@@ -69,6 +72,11 @@ pub(super) fn resolve_members(
         }
     }
     Ok(members)
+}
+
+/// Resolves the `--member` flags of a restore. The start that follows looks up the missing names.
+pub(super) fn resolve_founders(hosts: &Hosts) -> BTreeMap<NodeId, SocketAddr> {
+    hosts.iter().map(|(&node, host)| (node, resolve(host).unwrap_or(UNRESOLVED))).collect()
 }
 
 /// Resolves the `--dial` flags.
@@ -86,13 +94,13 @@ fn warn_unresolved(peer: NodeId, host: &str) {
 }
 
 #[expect(clippy::disallowed_methods, reason = "sleeps; the ban is for the sans-I/O modules")]
-fn await_name(peer: NodeId, host: &str) -> Result<SocketAddr, String> {
-    warn!(%peer, host, "waiting for its host name: a new cluster needs the address of every member");
+fn await_name(node: NodeId, host: &str) -> Result<SocketAddr, String> {
+    warn!(%node, host, "waiting for this node's own host name");
     for _ in 0..LOOKUPS_MAX {
         std::thread::sleep(LOOKUP_INTERVAL);
         if let Ok(address) = resolve(host) {
             return Ok(address);
         }
     }
-    Err(format!("--member {peer}: `{host}` does not resolve, and a new cluster needs every member's address"))
+    Err(format!("--member {node}: `{host}` does not resolve, and a node needs its own address"))
 }

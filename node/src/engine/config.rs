@@ -18,6 +18,10 @@ pub const SNAPSHOT_BYTES: u64 = 64 << 20;
 /// The controller's group.
 pub const CONTROLLER: GroupId = GroupId(0);
 
+/// The logged address of a founder whose host name did not resolve when another founder first started. Raft ignores
+/// addresses, so founders may differ in this. The real one is learned like that of a member that has moved.
+pub(super) const UNKNOWN_ADDRESS: &str = "0.0.0.0:0";
+
 /// Initial voters of the controller. The other nodes are learners.
 const CONTROLLER_VOTERS: usize = 5;
 
@@ -179,7 +183,8 @@ impl EngineConfig {
     /// A member's current address, given the one in the log.
     pub(super) fn address<'a>(&'a self, node: NodeId, logged: &'a str) -> &'a str {
         match self.moved.get(&node) {
-            Some((first, now)) if first == logged => now,
+            Some((first, now)) if first == logged || logged == UNKNOWN_ADDRESS => now,
+            None if logged == UNKNOWN_ADDRESS => self.members.get(&node).map_or(logged, String::as_str),
             Some(_) | None => logged,
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ordeal_client::wire::{GroupId, MemberChange, NodeId, RefusalReason, Reply};
 
-use super::config::{CONTROLLER, EngineConfig};
+use super::config::{CONTROLLER, EngineConfig, UNKNOWN_ADDRESS};
 use super::groups::Groups;
 use super::io::{ClientKey, Output};
 use super::node::Engine;
@@ -48,7 +48,12 @@ impl Engine {
 
     /// Uses `address` for a node in place of the one in the log, until the log names another.
     pub(crate) fn relocate(&mut self, node: NodeId, address: &str) {
-        if self.members.addresses.get(&node).is_none_or(|existing| existing != address) {
+        // One group may have the address while another lacks it, now or after its next snapshot.
+        let lists = self.members.of.iter().map(|membership| membership.addresses());
+        let is_unknown = lists
+            .chain([&self.config.members])
+            .any(|list| list.get(&node).is_some_and(|it| it == UNKNOWN_ADDRESS));
+        if is_unknown || self.members.addresses.get(&node).is_none_or(|existing| existing != address) {
             let logged = logged_address(&self.groups, node).unwrap_or_default();
             self.config.moved.insert(node, (logged, address.to_owned()));
             self.refresh_members();
@@ -184,5 +189,6 @@ fn is_new_address(raft: &Raft, config: &EngineConfig, node: NodeId, address: &st
 }
 
 fn logged_address(groups: &Groups, node: NodeId) -> Option<String> {
-    groups.iter().find_map(|group| group.raft.membership().addresses().get(&node).cloned())
+    let logged = groups.iter().filter_map(|group| group.raft.membership().addresses().get(&node));
+    logged.min_by_key(|address| *address == UNKNOWN_ADDRESS).cloned()
 }

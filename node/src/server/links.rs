@@ -224,7 +224,6 @@ impl Links {
         let mut wanted: BTreeMap<NodeId, Vec<SocketAddr>> = BTreeMap::new();
         for (&node, text) in self.members.iter().chain(&self.inbounds) {
             match self.dial.get(&node).copied().map_or_else(|| text.parse(), Ok) {
-                Ok(UNRESOLVED) => {}
                 Ok(address) => wanted.entry(node).or_default().push(address),
                 Err(_) => warn!(peer = %node, address = text, "no address to dial"),
             }
@@ -232,8 +231,9 @@ impl Links {
         for (node, addresses) in &mut wanted {
             addresses.extend(self.flags.get(node).filter(|_| !self.dial.contains_key(node)));
             let mut seen = BTreeSet::new();
-            addresses.retain(|address| seen.insert(*address));
+            addresses.retain(|address| *address != UNRESOLVED && seen.insert(*address));
         }
+        wanted.retain(|_, addresses| !addresses.is_empty());
         wanted
     }
 
