@@ -1,5 +1,6 @@
 //! `ordeal`: parses the command line and dispatches to the crate that implements the command.
 
+mod allocator;
 mod completions;
 mod development_build;
 mod help;
@@ -9,16 +10,11 @@ mod mutants;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use mimalloc::MiMalloc;
 use ordeal_client::cli::KvArgs;
 use ordeal_harness::cli::{ExtraCommand, HarnessCommand};
 use ordeal_harness::lab::sandbox::exec;
 use ordeal_mapreduce::cli::MrArgs;
 use ordeal_node::cli::NodeArgs;
-
-/// A node makes a dozen small allocations per put, and often frees them on another thread.
-#[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// A fault-injection harness for distributed systems, and a linearizable key-value store.
 ///
@@ -63,8 +59,13 @@ Examples:
 const BISECT_ABORT: u8 = 128;
 
 fn main() -> ExitCode {
+    let first_word = std::env::args_os().nth(1).unwrap_or_default();
+    // A node fits the allocator to its memory limit.
+    if first_word != "node" {
+        allocator::use_defaults();
+    }
     // Every process that the harness starts passes through here, and building the parser takes milliseconds.
-    if std::env::args_os().nth(1).is_some_and(|word| word == "lab-exec") {
+    if first_word == "lab-exec" {
         return exec::execute(std::env::args_os().skip(2)).into();
     }
     let cli = || help::arranged(Ordeal::command());
@@ -89,7 +90,7 @@ fn main() -> ExitCode {
         Command::Extra(command) => command.execute(),
         Command::Kv(args) => ordeal_client::cli::run(args),
         Command::Mr(args) => ordeal_mapreduce::cli::run(*args),
-        Command::Node(args) => ordeal_node::cli::run(args),
+        Command::Node(args) => ordeal_node::cli::run(args, allocator::fit),
         Command::Completions(args) => completions::completions(&args, cli()),
         Command::Man(args) => completions::man(&args, cli()),
     }

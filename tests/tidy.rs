@@ -52,7 +52,8 @@ const NODE_MODULES: &[(&str, &[&str])] = &[
 ];
 
 /// The only files that may make unchecked system calls.
-const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/lab/src/seccomp/listener.rs"];
+const UNSAFE_FILES: [&str; 3] =
+    ["wal/src/mmap.rs", "harness/lab/src/seccomp/listener.rs", "src/allocator.rs"];
 
 /// Modules that every module may import.
 const SHARED_MODULES: [&str; 7] = ["escape", "node_id", "problem", "secrets", "text", "threads", "units"];
@@ -539,7 +540,7 @@ fn word_violations(sources: &[Source]) -> Vec<String> {
                 }
             }
             if line.contains(unsafe_keyword) && !UNSAFE_FILES.contains(&&*source.path) {
-                report("only the WAL's mapping and the seccomp filter may");
+                report("only the WAL's mapping, the seccomp filter and the allocator's options may");
             }
             if line.contains(codec) && source.path != "client/src/wire/codec.rs" {
                 report("only client/src/wire/codec.rs names the codec");

@@ -22,7 +22,7 @@ use tracing::warn;
 use crate::config::{NodeConfig, Tuning, UNRESOLVED, parse_size};
 use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::inspect;
-use crate::server::{Server, ServerError};
+use crate::server::{Allocator, FitAllocator, Server, ServerError};
 use crate::stderr;
 use crate::storage::{KnownPeers, OperatorError, StorageError, shell_quoted};
 
@@ -180,11 +180,12 @@ enum SyncWhen {
     Never,
 }
 
-/// Executes the command.
+/// Executes the command, in a process whose allocator is set up by `fit_allocator`.
 #[must_use]
-pub fn run(args: NodeArgs) -> ExitCode {
+pub fn run(args: NodeArgs, fit_allocator: FitAllocator) -> ExitCode {
+    let allocator = Allocator::fit(fit_allocator);
     match args.command {
-        NodeCommand::Start(args) => start(*args),
+        NodeCommand::Start(args) => start(*args, allocator),
         NodeCommand::Inspect(InspectArgs { command: InspectCommand::Wal(args) }) => inspect::run(&args),
         NodeCommand::Backup(args) => data::backup(&args),
         NodeCommand::Restore(args) => data::restore(&args),
@@ -192,9 +193,8 @@ pub fn run(args: NodeArgs) -> ExitCode {
     }
 }
 
-fn start(args: StartArgs) -> ExitCode {
+fn start(args: StartArgs, allocator: Allocator) -> ExitCode {
     stderr::log();
-    crate::server::fit_allocators();
     let StartArgs { id, tuning, http, share, .. } = args;
     let tls = match NodeTls::load(&args.tls, id) {
         Ok(tls) => tls,
@@ -206,7 +206,7 @@ fn start(args: StartArgs) -> ExitCode {
         Err(error) => return fail(&error, "see: ordeal node start --help", EXIT_USAGE),
     };
     abort_on_panic();
-    let mut server = match Server::bind_tuned(&config, tuning).and_then(with_signals) {
+    let mut server = match Server::bind_tuned(&config, tuning, allocator).and_then(with_signals) {
         Ok(server) => server,
         Err(ServerError::Storage(error)) if error.forgot() => {
             return refuse(&config, &error);

@@ -1,4 +1,4 @@
-//! The memory mapping of a segment, and the project's only unsafe code.
+//! The memory mapping of a segment, and this crate's only unsafe code.
 //!
 //! Callers must uphold these conditions:
 //! * The whole file is zero-filled and synced before it is mapped (`media/directory.rs`). On a file system

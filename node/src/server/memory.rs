@@ -1,70 +1,90 @@
-//! Finds a node's memory limits, fits the allocators to them, and measures how much is left.
+//! Follows a node's memory limits, and measures how much is left.
+//!
+//! A limit may change at any time, as when a container is resized. The event loop reads the rlimits itself. A thread reads
+//! the control group's limit, because that can block.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit};
 use nix::unistd::{SysconfVar, sysconf};
-use tracing::warn;
 
-/// With 1, glibc does not reserve 64 MiB of address space for each thread.
-const GLIBC_ARENAS: &str = "MALLOC_ARENA_MAX";
-/// With 0, mimalloc maps memory as needed. Otherwise it reserves arenas, each part of which serves few sizes.
-const MIMALLOC_ARENAS: &str = "MIMALLOC_ARENA_RESERVE";
-/// From this limit on, the speed of mimalloc's arenas is worth the address space that they waste.
-const ARENAS_FROM_BYTES: u64 = 2 << 30;
-/// mimalloc maps a larger object on its own, so the thread that frees it also returns it to the kernel. Memory in an arena
-/// is returned a second later, by whichever thread allocates then. That is usually the event loop.
-const MIMALLOC_OBJECT_MAX: &str = "MIMALLOC_ARENA_MAX_OBJECT_SIZE";
+/// The interval between two readings of the control group's limit.
+const READ_EVERY: Duration = Duration::from_millis(200);
+/// Thread stacks count towards the limits.
+const STACK_BYTES: usize = 128 << 10;
+/// The part of the allocator's reservations that an allocation may find unfit, since each part serves few sizes.
+const RESERVED_WASTE_BYTES: u64 = 192 << 20;
 
-/// Restarts this process with allocators that keep snapshots out of their arenas, and that reserve little if `ulimit`
-/// counts reservations. They read their settings only from the environment, and before `main`.
-pub(crate) fn fit_allocators() {
-    let limit = soft_limit(Resource::RLIMIT_AS).min(soft_limit(Resource::RLIMIT_DATA));
-    let wanted = [
-        (GLIBC_ARENAS, "1", limit < u64::MAX),
-        (MIMALLOC_ARENAS, "0", limit < ARENAS_FROM_BYTES),
-        (MIMALLOC_OBJECT_MAX, "32MiB", true),
-    ];
-    let missing = wanted.iter().filter(|(name, _, applies)| *applies && std::env::var_os(name).is_none());
-    let missing: Vec<_> = missing.map(|&(name, value, _)| (name, value)).collect();
-    let mut args = std::env::args_os();
-    if let (false, Ok(program), Some(name)) = (missing.is_empty(), std::env::current_exe(), args.next()) {
-        let error = Command::new(program).arg0(name).args(args).envs(missing).exec();
-        warn!(reason = %error, "cannot restart with its allocator settings");
-    }
+/// Sets up the process's allocator for a limit on the address space, or for none. It is called again when the limit
+/// changes, and returns whether the allocator reserves address space in advance.
+pub type FitAllocator = fn(Option<u64>) -> bool;
+
+/// The process's allocator, which belongs to the binary.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Allocator {
+    fit: FitAllocator,
+    /// Whether it has ever reserved address space, which it can still use under a lower limit.
+    has_reserved: bool,
 }
 
-/// The memory limits of this process, in bytes.
+/// The memory of this process.
 #[derive(Debug)]
 pub(super) struct Memory {
+    limits: Limits,
+    /// The thread's latest reading. It ends when this is dropped.
+    resident_limit: Arc<AtomicU64>,
+    allocator: Allocator,
+    statm: Option<File>,
+}
+
+/// The limits in bytes, or `u64::MAX` for none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Limits {
     address_space: u64,
     data: u64,
     /// The lower of the machine's memory and the control group's limit.
     resident: u64,
-    /// Whether mapped memory is in use, rather than reserved for later.
-    maps_as_needed: bool,
-    statm: Option<File>,
+}
+
+impl Allocator {
+    /// One that has no settings.
+    pub(super) const FIXED: Allocator = Allocator { fit: |_| false, has_reserved: false };
+
+    /// Fits it to the current limits. Call it before the first thread is started.
+    pub(crate) fn fit(fit: FitAllocator) -> Allocator {
+        Allocator { fit, has_reserved: fit(Limits::current(u64::MAX).on_mappings()) }
+    }
 }
 
 impl Memory {
-    pub(super) fn new() -> Memory {
-        let physical = nix::sys::sysinfo::sysinfo().ok().map(|info| info.ram_total());
-        Memory {
-            address_space: soft_limit(Resource::RLIMIT_AS),
-            data: soft_limit(Resource::RLIMIT_DATA),
-            resident: physical.into_iter().chain(cgroup_limit()).min().unwrap_or(u64::MAX),
-            maps_as_needed: std::env::var_os(MIMALLOC_ARENAS).is_some_and(|value| value == "0"),
-            statm: File::open("/proc/self/statm").ok(),
+    pub(super) fn watch(allocator: Allocator) -> io::Result<Memory> {
+        let limits = Limits::current(resident_limit().unwrap_or_else(physical_bytes));
+        let resident_limit = Arc::new(AtomicU64::new(limits.resident));
+        let shared = Arc::downgrade(&resident_limit);
+        let thread = std::thread::Builder::new().name("memory".to_owned()).stack_size(STACK_BYTES);
+        thread.spawn(move || follow_resident_limit(&shared))?;
+        Ok(Memory { limits, resident_limit, allocator, statm: File::open("/proc/self/statm").ok() })
+    }
+
+    /// Takes up the current limits, and returns whether the lowest has changed.
+    pub(super) fn refresh(&mut self) -> bool {
+        let (before, current) = (self.limit(), Limits::current(self.resident_limit.load(Ordering::Relaxed)));
+        if current.on_mappings() != self.limits.on_mappings() {
+            self.allocator.has_reserved |= (self.allocator.fit)(current.on_mappings());
         }
+        self.limits = current;
+        self.limit() != before
     }
 
     /// The lowest limit.
     pub(super) fn limit(&self) -> u64 {
-        self.address_space.min(self.data).min(self.resident)
+        self.limits.address_space.min(self.limits.data).min(self.limits.resident)
     }
 
     /// The distance to the nearest limit. It takes one system call.
@@ -77,19 +97,55 @@ impl Memory {
         let (mapped, resident, of_files, _code, _unused, data) =
             (next()?, next()?, next()?, next()?, next()?, next()?);
         // The kernel reclaims the pages of files.
-        let left = self.limit().saturating_sub(resident.saturating_sub(of_files));
-        let unmapped = self.address_space.saturating_sub(mapped).min(self.data.saturating_sub(data));
-        Some(if self.maps_as_needed { left.min(unmapped) } else { left })
+        let used = resident.saturating_sub(of_files);
+        let unmapped =
+            self.limits.address_space.saturating_sub(mapped).min(self.limits.data.saturating_sub(data));
+        let reserved =
+            if self.allocator.has_reserved { data.saturating_sub(used + RESERVED_WASTE_BYTES) } else { 0 };
+        Some(self.limit().saturating_sub(used).min(unmapped.saturating_add(reserved)))
     }
+}
+
+impl Limits {
+    fn current(resident: u64) -> Limits {
+        Limits {
+            address_space: soft_limit(Resource::RLIMIT_AS),
+            data: soft_limit(Resource::RLIMIT_DATA),
+            resident,
+        }
+    }
+
+    /// The lower of the limits that also count memory which is merely reserved.
+    fn on_mappings(self) -> Option<u64> {
+        Some(self.address_space.min(self.data)).filter(|&bytes| bytes != u64::MAX)
+    }
+}
+
+fn follow_resident_limit(shared: &Weak<AtomicU64>) {
+    while let Some(latest) = shared.upgrade() {
+        if let Some(bytes) = resident_limit() {
+            latest.store(bytes, Ordering::Relaxed);
+        }
+        std::thread::sleep(READ_EVERY);
+    }
+}
+
+/// Returns `None` if the control groups cannot be listed, as when no descriptor is left.
+fn resident_limit() -> Option<u64> {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+    Some(cgroup_limit(&groups).unwrap_or(u64::MAX).min(physical_bytes()))
+}
+
+fn physical_bytes() -> u64 {
+    nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |info| info.ram_total())
 }
 
 fn soft_limit(resource: Resource) -> u64 {
     getrlimit(resource).map_or(u64::MAX, |(soft, _)| soft)
 }
 
-/// The lowest memory limit of this process's control group and its ancestors, in version 2 or 1.
-fn cgroup_limit() -> Option<u64> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+/// The lowest memory limit of these control groups and their ancestors, in version 2 or 1.
+fn cgroup_limit(groups: &str) -> Option<u64> {
     let limit = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
         let (root, file) = match controllers {

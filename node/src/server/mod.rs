@@ -59,13 +59,15 @@ use signal_hook_mio::v1_0::Signals;
 use tracing::{info, warn};
 
 pub use error::ServerError;
-pub(crate) use memory::fit_allocators;
+pub(crate) use memory::Allocator;
+pub use memory::FitAllocator;
 
 use crate::config::{NodeConfig, TICK, Tuning};
 use crate::engine::{Batch, CONTROLLER, Engine, EngineConfig, Input, Output};
 use crate::raft::Recovered;
 use crate::storage::{
-    DirectoryMonitor, Identity, InitialState, Origin, Placement, SpaceMonitor, Storage, StorageError,
+    DirectoryMonitor, Identity, InitialState, Origin, Placement, SegmentLimit, SpaceMonitor, Storage,
+    StorageError,
 };
 use admission::{Admission, check_addresses};
 use clock::Clock;
@@ -110,6 +112,10 @@ pub struct Server {
     space: SpaceMonitor,
     monitor: DirectoryMonitor,
     memory: Memory,
+    /// What is needed to derive new limits when the memory limit changes.
+    resources: Resources,
+    tuning: Tuning,
+    segment_limit: SegmentLimit,
     disk: Disk,
     dir: PathBuf,
     /// Set while the data directory is a copy that the peers have not accepted.
@@ -163,13 +169,17 @@ impl Server {
     /// # Errors
     /// If either fails.
     pub fn bind(config: &NodeConfig) -> Result<Server, ServerError> {
-        Server::bind_tuned(config, Tuning::default())
+        Server::bind_tuned(config, Tuning::default(), Allocator::FIXED)
     }
 
-    pub(crate) fn bind_tuned(config: &NodeConfig, tuning: Tuning) -> Result<Server, ServerError> {
+    pub(crate) fn bind_tuned(
+        config: &NodeConfig,
+        tuning: Tuning,
+        allocator: Allocator,
+    ) -> Result<Server, ServerError> {
         let listen = |source| ServerError::Listen { address: config.listen, source };
         // Bind first, so that starting a node twice fails before it touches any file.
-        Server::open_tuned(config, tuning, StdListener::bind(config.listen).map_err(listen)?)
+        Server::open_tuned(config, tuning, allocator, StdListener::bind(config.listen).map_err(listen)?)
     }
 
     /// Like [`Server::bind`], with an existing listener.
@@ -177,13 +187,18 @@ impl Server {
     /// # Errors
     /// If the data directory or the event loop cannot be set up.
     pub fn open(config: &NodeConfig, listener: StdListener) -> Result<Server, ServerError> {
-        Server::open_tuned(config, Tuning::default(), listener)
+        Server::open_tuned(config, Tuning::default(), Allocator::FIXED, listener)
     }
 
-    fn open_tuned(config: &NodeConfig, tuning: Tuning, listener: StdListener) -> Result<Server, ServerError> {
+    fn open_tuned(
+        config: &NodeConfig,
+        tuning: Tuning,
+        allocator: Allocator,
+        listener: StdListener,
+    ) -> Result<Server, ServerError> {
         let now = Instant::now();
         let us = config.identity();
-        let memory = Memory::new();
+        let memory = Memory::watch(allocator).map_err(loop_error("memory thread"))?;
         let resources = Resources::of(&config.dir, memory.limit());
         let (storage, recovered) =
             Storage::open(&config.dir, &us, resources.storage(tuning.storage(config.storage())))?;
@@ -227,6 +242,7 @@ impl Server {
         links.set_members(engine.members(), poll.registry(), now);
         let incoming = Incoming::new(admission, audience, FIRST_LINK + LINKS_MAX, now);
         let snapshots = SnapshotThread::start(storage.snapshots(), Arc::clone(&waker))?;
+        let segment_limit = storage.segment_limit();
         let disk = Disk::start(storage, &waker)?;
         Ok(Server {
             poll,
@@ -246,6 +262,9 @@ impl Server {
             dir: config.dir.clone(),
             quarantine,
             memory,
+            resources,
+            tuning,
+            segment_limit,
             is_out_of_space: false,
             lacks_memory: false,
             losses,
@@ -423,7 +442,7 @@ impl Server {
         self.vitals.turn(&mut self.engine, &mut self.incoming, now);
         if due.ticks > 0 {
             self.leaders.log(&self.engine);
-            self.engine.set_memory_available(self.memory.available());
+            self.measure_memory();
         }
         self.snapshots.set_urgent(self.engine.has_urgent_snapshot());
         self.links.flush(self.poll.registry(), now);
@@ -437,6 +456,19 @@ impl Server {
         while let Some((peer, address)) = resolver.poll(now, |peer| self.links.is_unreachable(peer)) {
             self.links.set_resolved(peer, address, self.poll.registry(), now);
         }
+    }
+
+    /// Tells the engine how much memory is left, and follows a new limit.
+    fn measure_memory(&mut self) {
+        if self.memory.refresh() {
+            let resources = self.resources.with_memory(self.memory.limit());
+            let budget = resources.budget(self.tuning.quota_bytes);
+            info!(limit = self.memory.limit(), quota = budget.quota_bytes, "the memory limit has changed");
+            self.engine.set_budget(budget);
+            self.segment_limit
+                .set(resources.storage(self.tuning.storage(Default::default())).segment_bytes_max);
+        }
+        self.engine.set_memory_available(self.memory.available());
     }
 
     /// Reports when the memory or the disk fills up, and when the disk has space again.

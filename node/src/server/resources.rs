@@ -1,5 +1,5 @@
-//! Derives a node's limits from the memory and the disk that it finds at start-up. With plenty of both, the
-//! log's settings keep their defaults.
+//! Derives a node's limits from its memory limit and the size of its disk. With plenty of both, the log's settings
+//! keep their defaults.
 
 use std::path::Path;
 
@@ -26,6 +26,11 @@ impl Resources {
     /// Measures the file system of `dir`.
     pub(super) fn of(dir: &Path, memory: u64) -> Resources {
         Resources { memory, disk: storage::disk_bytes(dir).unwrap_or(u64::MAX) }
+    }
+
+    /// The same disk, under another memory limit.
+    pub(super) fn with_memory(self, memory: u64) -> Resources {
+        Resources { memory, ..self }
     }
 
     /// Shortens the log, which is kept in memory and on disk.

@@ -194,6 +194,11 @@ impl<S: SnapshotFiles> Journal<S> {
         has_space
     }
 
+    /// Limits the length of future segments.
+    pub(super) fn set_segment_bytes_max(&mut self, bytes: u64) {
+        self.wal.set_segment_bytes_max(bytes);
+    }
+
     /// Frees nearly dead segments early, because the disk is nearly full.
     pub(super) fn shrink(&mut self) -> Result<(), StorageError> {
         let shrunk = unless_full(self.wal.shrink().map_err(StorageError::from));

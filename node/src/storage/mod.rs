@@ -53,7 +53,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ordeal_client::wire::{DirectoryId, GroupId, NodeId};
 use ordeal_wal::media::Directory;
@@ -115,6 +115,16 @@ const LOG_BYTES_MAX: u64 = 16 << 30;
 /// A file that says that the log had a hole when it was opened.
 const HOLES: &str = "holes";
 
+/// Changes [`Options::segment_bytes_max`] of an open log, from any thread.
+#[derive(Debug, Clone)]
+pub(crate) struct SegmentLimit(Arc<AtomicU64>);
+
+impl SegmentLimit {
+    pub(crate) fn set(&self, bytes: u64) {
+        self.0.store(bytes, Ordering::Relaxed);
+    }
+}
+
 /// An open data directory.
 #[derive(Debug)]
 pub struct Storage {
@@ -125,6 +135,7 @@ pub struct Storage {
     journal: Journal<Snapshots>,
     /// Set by the [`SpaceMonitor`] while the disk is nearly full.
     is_tight: Arc<AtomicBool>,
+    segment_limit: SegmentLimit,
     /// Declared last, so that it is released last.
     _lock: File,
 }
@@ -188,6 +199,7 @@ impl Storage {
             is_synced: options.sync == SyncMode::Always,
             journal,
             is_tight: Arc::default(),
+            segment_limit: SegmentLimit(Arc::new(options.segment_bytes_max.into())),
             _lock: lock,
         };
         Ok((storage, recovered))
@@ -263,6 +275,7 @@ impl Storage {
     /// # Errors
     /// See [`Journal::make_room`].
     pub fn make_room(&mut self) -> Result<bool, StorageError> {
+        self.journal.set_segment_bytes_max(self.segment_limit.0.load(Ordering::Relaxed));
         if self.is_tight.load(Ordering::Relaxed) {
             self.journal.shrink()?;
         }
@@ -273,6 +286,11 @@ impl Storage {
     #[must_use]
     pub fn log_disk_bytes(&self) -> u64 {
         self.journal.log_disk_bytes()
+    }
+
+    /// Returns a handle that takes effect at the next [`Storage::make_room`].
+    pub(crate) fn segment_limit(&self) -> SegmentLimit {
+        self.segment_limit.clone()
     }
 
     /// The snapshot store, for writing snapshots on another thread before a batch refers to them.

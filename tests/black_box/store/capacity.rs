@@ -11,6 +11,7 @@ use ordeal_client::wire::{Interest, Mark, ReadLevel, RefusalReason};
 use ordeal_client::{ClientError, Watch, WatchPosition};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json as literal};
+use test_support::{Need, require};
 
 use super::{SetOnDrop, TIMEOUT, client, config, kv, serve, single, spawn_until};
 use crate::members::ports;
@@ -95,6 +96,70 @@ fn address_space_bytes(node: &ChildGuard) -> u64 {
     size.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
 }
 
+fn set_limit(node: &ChildGuard, resource: Resource, bytes: Option<u64>) {
+    prlimit(Some(Pid::from_child(&node.0)), resource, Rlimit { current: bytes, maximum: None }).unwrap();
+}
+
+/// Waits until the node has the default quota for this much memory.
+fn await_memory_limit(endpoint: &str, bytes: u64) {
+    wait_until("the quota follows the limit", || {
+        let status = json(&kv(endpoint, &["status", "--json", "--timeout", "20s"]).exits(0).stdout);
+        status["usage"]["quota_bytes"] == (bytes - (192 << 20)) / 4
+    });
+}
+
+#[test]
+fn a_node_that_starts_under_a_low_limit_reserves_no_address_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut limited = Command::new("prlimit");
+    let (node, endpoint) =
+        serve(limited.args(["--as=1900000000", ORDEAL]).args(single(dir.path(), CLUSTER).get_args()));
+    client(&endpoint).put(b"key", b"value").unwrap();
+    let bytes = address_space_bytes(&node);
+    assert!(bytes < 150_000_000, "{bytes}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_node_follows_an_rlimit_that_changes_while_it_runs() {
+    for (at_start, resource) in [
+        ("--as=1900000000:unlimited", Resource::As),
+        ("--as=unlimited", Resource::As),
+        ("--data=unlimited", Resource::Data),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = Command::new("prlimit");
+        let (node, endpoint) =
+            serve(command.args([at_start, ORDEAL]).args(single(dir.path(), CLUSTER).get_args()));
+        client(&endpoint).put(b"first", b"value").unwrap();
+        set_limit(&node, resource, Some(300_000_000));
+        await_memory_limit(&endpoint, 300_000_000);
+        let keys = fill_until_alarm(&endpoint);
+        serves_and_recovers(&endpoint, "quota", &keys);
+        set_limit(&node, resource, Some(400_000_000));
+        await_memory_limit(&endpoint, 400_000_000);
+    }
+}
+
+#[test]
+fn a_node_follows_the_limit_of_its_control_group() {
+    if !require(&[Need::Command("unshare -rm mount --bind /tmp /sys/fs/cgroup")]) {
+        return;
+    }
+    // Plain files stand in for the root group, in both versions of the hierarchy.
+    let (dir, groups) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::create_dir(groups.path().join("memory")).unwrap();
+    let mut command = Command::new("unshare");
+    command.args(["-rm", "sh", "-c", r#"mount --bind "$0" /sys/fs/cgroup && exec "$@""#]).arg(groups.path());
+    let (_node, endpoint) = serve(command.arg(ORDEAL).args(single(dir.path(), CLUSTER).get_args()));
+    for bytes in [400_000_000, 300_000_000, 500_000_000] {
+        for file in ["memory.max", "memory/memory.limit_in_bytes"] {
+            std::fs::write(groups.path().join(file), format!("{bytes}\n")).unwrap();
+        }
+        await_memory_limit(&endpoint, bytes);
+    }
+}
+
 #[test]
 #[ignore = "long"]
 fn slow_a_rebalance_under_load_stays_within_a_limited_address_space() {
@@ -141,12 +206,13 @@ fn slow_a_rebalance_under_load_stays_within_a_limited_address_space() {
 fn a_log_that_cannot_be_mapped_is_no_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = ordeal(["node", "start", "--id=n1", "--cluster", CLUSTER, "--listen=127.0.0.1:0"]);
+    // With this, the allocator has room when the address space has none.
+    command.env("MIMALLOC_ARENA_RESERVE", "1GiB");
     let (node, endpoint) = serve(command.args(["--member=n1=127.0.0.1:0", "--dir"]).arg(dir.path()));
     let mut writer = client(&endpoint);
     writer.put(b"first", b"value").unwrap();
-    // The allocator has reserved its share already.
-    let limit = Rlimit { current: Some(address_space_bytes(&node)), maximum: None };
-    prlimit(Some(Pid::from_child(&node.0)), Resource::As, limit).unwrap();
+    // The slack is for the allocator's bookkeeping, and too small for a segment.
+    set_limit(&node, Resource::As, Some(address_space_bytes(&node) + (512 << 10)));
     for round in 0..24 {
         writer.put(b"large", &vec![round; VALUE_BYTES]).unwrap();
         writer.append(b"small", b"x").unwrap();

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use super::{client, kv, serve, single, spawn_until};
 use crate::members::ports;
 use crate::shards::{SixNodes, json};
-use crate::{ChildGuard, execute, ordeal, wait_until};
+use crate::{ChildGuard, ORDEAL, execute, ordeal, wait_until};
 
 const CLUSTER: &str = "00c0ffee00c0ffee";
 
@@ -93,14 +93,18 @@ fn a_new_data_directory_is_private() {
     assert_eq!(find(&["-perm", "/077"]), "");
 }
 
+/// A binary on a `noexec` mount is started that way. A node that executed itself again would start the loader instead.
 #[test]
-fn a_node_keeps_large_buffers_out_of_the_arenas_of_its_allocator() {
-    let dir = tempfile::tempdir().unwrap();
-    let log = dir.path().join("log");
-    let mut command = single(&dir.path().join("data"), CLUSTER);
-    command.env("MIMALLOC_VERBOSE", "1").stdout(Stdio::null()).stderr(std::fs::File::create(&log).unwrap());
-    let _node = ChildGuard(command.spawn().unwrap());
-    wait_until("mimalloc reports the limit", || {
-        std::fs::read_to_string(&log).unwrap().contains("'arena_max_object_size': 32768")
-    });
+fn a_node_starts_through_the_dynamic_loader() {
+    let libraries = execute(Command::new("ldd").arg(ORDEAL)).stdout;
+    let Some(loader) = libraries.split_whitespace().find(|word| word.contains("/ld-")) else {
+        return test_support::skip("needs a dynamically linked build");
+    };
+    for limit in ["--as=unlimited", "--as=1000000000"] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = Command::new("prlimit");
+        command.args([limit, loader, ORDEAL]).args(single(dir.path(), CLUSTER).get_args());
+        let (_node, endpoint) = serve(&mut command);
+        client(&endpoint).put(b"key", b"value").unwrap();
+    }
 }

@@ -249,6 +249,12 @@ impl Wal {
         self.current.segment
     }
 
+    /// Changes [`Options::segment_bytes_max`] for the segments that have not been prepared yet.
+    pub fn set_segment_bytes_max(&mut self, bytes: u64) {
+        self.options = within_range(Options { segment_bytes_max: bytes, ..self.options });
+        self.next_length = self.next_length.min(self.options.segment_bytes_max);
+    }
+
     fn oldest_needed(&self) -> u64 {
         self.groups.usage.oldest().unwrap_or(self.current.segment)
     }

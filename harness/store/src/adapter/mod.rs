@@ -75,8 +75,6 @@ impl System for OrdealSystem {
     fn command(&self, place: &Place) -> Command {
         let options = &self.options;
         let mut command = Command::new(self.old.locked().get(&place.node).unwrap_or(&options.exe));
-        // Otherwise the node executes itself again to set this, which replaced clocks do not survive on every machine.
-        command.env("MIMALLOC_ARENA_MAX_OBJECT_SIZE", "32MiB");
         command.args(["node", "start", "--id", &place.node.to_string()]);
         command.args(["--cluster", &options.cluster.to_string(), "--listen", &place.listen]);
         command.arg("--dir").arg(&place.dir);

@@ -1,0 +1,96 @@
+//! The binary's allocator, and its settings for a node.
+//!
+//! mimalloc reserves address space in *arenas*, and never gives one back. That is fast and costs no memory, but `ulimit -v`
+//! and `ulimit -d` count it. Options that the user has set through `MIMALLOC_*` variables are left alone.
+
+use std::ffi::c_long;
+
+use libmimalloc_sys::{mi_option_get, mi_option_set_default, mi_option_t};
+use mimalloc::MiMalloc;
+
+/// A node makes a dozen small allocations per put, and often frees them on another thread.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
+
+/// Rust's runtime allocates before `main`. That would reserve an arena, whatever the command and its limit.
+#[expect(unsafe_code, reason = "a constructor is the only code that runs early enough")]
+#[unsafe(link_section = ".init_array")]
+#[used]
+static BEFORE_MAIN: extern "C" fn() = defer_arenas;
+
+/// Two options of `mimalloc.h` that the bindings do not name. Both are in KiB.
+const ARENA_RESERVE: mi_option_t = 23;
+const ARENA_MAX_OBJECT_SIZE: mi_option_t = 45;
+
+/// mimalloc's default.
+const ARENA_KIB: c_long = 1 << 20;
+/// The smallest size, so that a limit which is set later finds little reserved. Arenas grow with their number.
+const NODE_ARENA_KIB: c_long = 32 << 10;
+/// From this limit on, the speed of arenas is worth the address space that they waste.
+const ARENAS_FROM_BYTES: u64 = 2 << 30;
+/// mimalloc maps a larger object on its own, so the thread that frees it also returns it to the kernel. Memory in an arena
+/// is returned a second later, by whichever thread allocates then. That is usually the event loop.
+const OBJECT_MAX_KIB: c_long = 32 << 10;
+
+/// Gives the allocator its usual settings. Until this or [`fit`] is called, it maps memory as needed.
+pub(crate) fn use_defaults() {
+    set_option(ARENA_RESERVE, ARENA_KIB);
+}
+
+/// Fits the allocators of a node to a limit on its address space. Returns whether they reserve arenas.
+pub(crate) fn fit(limit: Option<u64>) -> bool {
+    share_glibc_heap();
+    // Under a limit, an arena may have room for a large object when the address space has none.
+    set_option(ARENA_MAX_OBJECT_SIZE, if limit.is_some() { ARENA_KIB } else { OBJECT_MAX_KIB });
+    let has_room = limit.is_none_or(|bytes| bytes >= ARENAS_FROM_BYTES);
+    set_option(ARENA_RESERVE, if has_room { NODE_ARENA_KIB } else { 0 }) != 0
+}
+
+extern "C" fn defer_arenas() {
+    set_option(ARENA_RESERVE, 0);
+}
+
+/// Returns the option's value afterwards.
+#[expect(unsafe_code, reason = "no crate wraps mimalloc's options")]
+fn set_option(option: mi_option_t, value: c_long) -> c_long {
+    // SAFETY: both functions check the option's number and take no pointer. Only the main thread sets options. Each is one
+    // aligned word, and either value is valid for an allocation that another thread makes meanwhile.
+    unsafe {
+        mi_option_set_default(option, value);
+        mi_option_get(option)
+    }
+}
+
+/// Keeps glibc from reserving 64 MiB for each thread. Only C code uses its heap.
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "no crate wraps `mallopt`")]
+fn share_glibc_heap() {
+    // SAFETY: it takes two integers, and locks the heap while it stores the value.
+    unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
+}
+
+#[cfg(not(target_env = "gnu"))]
+fn share_glibc_heap() {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_mapped(address: usize) -> bool {
+        let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+        let number = |text| usize::from_str_radix(text, 16).unwrap();
+        let mut ranges = maps.lines().filter_map(|line| line.split_once(' ')?.0.split_once('-'));
+        ranges.any(|(start, end)| (number(start)..number(end)).contains(&address))
+    }
+
+    #[test]
+    fn a_large_buffer_returns_to_the_kernel_at_once_unless_the_address_space_is_limited() {
+        for (limit, stays_mapped) in [(None, false), (Some(u64::MAX - 1), true)] {
+            assert!(fit(limit));
+            let buffer = std::hint::black_box(Vec::<u8>::with_capacity(64 << 20));
+            let address = buffer.as_ptr().addr();
+            drop(buffer);
+            assert_eq!(is_mapped(address), stays_mapped, "{limit:?}");
+        }
+    }
+}
