@@ -21,8 +21,8 @@ Examples:
   ordeal node backup rescue.backup data/1
   ordeal node backup rescue.backup ordeal-cluster/n1 ordeal-cluster/n4
 
-Give every directory that survives. The backup lacks writes that reached none of them, and may hold writes that
-were never acknowledged. The directories are not modified.
+Give the directory of every member that survives. The backup lacks writes that reached none of them, and may hold
+writes that were never acknowledged. The directories are not modified.
 
 Exit codes: 0 done, 2 usage, 13 failed.")]
 pub(super) struct BackupArgs {
@@ -34,6 +34,9 @@ pub(super) struct BackupArgs {
     /// Save shards that none of the directories holds as empty, instead of failing.
     #[arg(long)]
     allow_missing: bool,
+    /// Accept the directories of removed nodes, which lack all writes since their removal.
+    #[arg(long)]
+    allow_removed: bool,
 }
 
 /// Flags of `ordeal node restore`.
@@ -101,6 +104,16 @@ pub(super) fn backup(args: &BackupArgs) -> ExitCode {
         Ok(salvage) => salvage,
         Err(error) => return fail(&error.to_string(), "give data directories of one cluster", EXIT_SET_UP),
     };
+    if !salvage.removals.is_empty() {
+        let removals = Vec::from_iter(salvage.removals.iter().map(ToString::to_string)).join(", ");
+        let problem = format!("{removals}; the directory of a removed node lacks all later writes");
+        if !args.allow_removed {
+            let hint =
+                "give only directories of current members, or --allow-removed if nothing newer survives";
+            return fail(&problem, hint, EXIT_SET_UP);
+        }
+        let _unread = writeln!(io::stderr(), "warning: {problem}");
+    }
     let missing: Vec<String> = salvage.missing().iter().map(ToString::to_string).collect();
     let missing_list =
         (!missing.is_empty()).then(|| format!("none of the directories holds {}", missing.join(" ")));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ordeal_client::wire::{ClusterId, DirectoryId, GroupId, Layout, NodeId, ShardId};
 
 use super::state::StateError;
+use crate::controller;
 use crate::kv::{Kept, digest};
 use crate::raft::{self, Membership};
 use crate::shard::Machine;
@@ -173,6 +174,12 @@ impl EngineConfig {
     pub(crate) fn first_machine(&self, group: GroupId) -> Machine {
         let owned = (0..self.shards).map(ShardId).filter(|&shard| self.first_owner(shard) == group);
         Machine::keeping(self.shards, self.kept(), owned)
+    }
+
+    /// The controller's initial state.
+    pub(crate) fn first_controller(&self) -> controller::Machine {
+        let groups = self.groups.iter().map(|&group| (group, BTreeMap::new())).collect();
+        controller::Machine::new(self.shards, &groups)
     }
 
     /// How many changes of a shard are kept.

@@ -1,6 +1,5 @@
 //! A group's state machine: the controller for group 0, and shards for the others.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ordeal_client::wire::{Configuration, GroupId, Reply};
@@ -54,8 +53,7 @@ impl State {
     /// A group's initial state, the same on all nodes.
     pub(super) fn first(config: &EngineConfig, group: GroupId) -> Self {
         if group == CONTROLLER {
-            let groups = config.groups.iter().map(|&group| (group, BTreeMap::new())).collect();
-            return State::Controller(controller::Machine::new(config.shards, &groups));
+            return State::Controller(config.first_controller());
         }
         State::Data(config.first_machine(group))
     }

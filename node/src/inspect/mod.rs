@@ -4,6 +4,7 @@
 mod describe;
 mod findings;
 mod json;
+mod removals;
 pub(crate) mod salvage;
 mod text;
 

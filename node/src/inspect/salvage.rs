@@ -4,7 +4,7 @@
 //! it in the latest epoch. The commit index is not stored, so the whole log is replayed. The result holds every
 //! acknowledged write that reached one of the directories, and possibly writes that were never acknowledged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -12,8 +12,9 @@ use ordeal_client::wire::backup::{Header, Writer};
 use ordeal_client::wire::scan::PAGE_ENTRIES_MAX;
 use ordeal_client::wire::{GroupId, Scan, ShardId, Version};
 
-use crate::engine::EngineConfig;
-use crate::raft::{LogId, Payload};
+use super::removals::{Removal, Removals};
+use crate::engine::{CONTROLLER, EngineConfig};
+use crate::raft::Payload;
 use crate::shard::moving::Stage;
 use crate::shard::{Command, Machine, ShardView};
 use crate::storage::{self, Identity, Replica, StorageError};
@@ -25,6 +26,8 @@ pub(crate) struct Salvage {
     shards: BTreeMap<ShardId, ShardView>,
     /// Damage that was skipped, and shards that are known to be out of date.
     pub warnings: Vec<String>,
+    /// The nodes whose directories are out of date because they were removed.
+    pub removals: Vec<Removal>,
 }
 
 impl Salvage {
@@ -39,6 +42,7 @@ impl Salvage {
             ..EngineConfig::new(node, cluster, BTreeMap::new(), layout.shards, 0)
         };
         let (mut groups, mut warnings) = (BTreeMap::new(), Vec::new());
+        let mut removals = Removals::default();
         for dir in dirs {
             let found = storage::identity_of(&dir)?;
             if (found.cluster, found.layout) != (cluster, layout) {
@@ -46,26 +50,34 @@ impl Salvage {
                 return Err(StorageError::Foreign { dir, found, expected });
             }
             let mut warn = |what: String| warnings.push(format!("{}: {what}", found.node));
-            let read = storage::read_replicas(&dir, |replica| {
-                let replica = replica.map_err(|error| error.to_string());
-                replica.and_then(|replica| replay(&config, &replica, &mut groups)).unwrap_or_else(&mut warn);
+            removals.add_directory(&dir, &found);
+            let read = storage::read_replicas(&dir, |replica| match replica {
+                Ok(replica) => {
+                    removals.add_replica(&config, found.node, &replica);
+                    if replica.group != CONTROLLER {
+                        replay(&config, &replica, &mut groups).unwrap_or_else(&mut warn);
+                    }
+                }
+                Err(error) => warn(error.to_string()),
             });
             read.unwrap_or_else(|error| warn(error.to_string()));
         }
         let mut shards = BTreeMap::new();
+        let mut owners = BTreeSet::new();
         for shard in (0..layout.shards).map(ShardId) {
             let machines = || groups.values().map(|(_, machine)| machine);
-            let Some(view) = machines().filter_map(|machine| machine.view(shard)).max_by_key(ShardView::at)
-            else {
-                continue;
-            };
+            let views =
+                groups.iter().filter_map(|(&group, (_, machine))| Some((group, machine.view(shard)?)));
+            let Some((owner, view)) = views.max_by_key(|(_, view)| view.at()) else { continue };
+            owners.insert(owner);
             let is_later = |stage| matches!(stage, Stage::Away { epoch, .. } if epoch > view.at().epoch);
             if machines().any(|machine| is_later(machine.stage(shard))) {
                 warnings.push(format!("{shard} is out of date: these directories lack its last owner"));
             }
             shards.insert(shard, view);
         }
-        Ok(Salvage { header: Header { cluster, shards: layout.shards }, shards, warnings })
+        let removals = removals.found(&owners);
+        Ok(Salvage { header: Header { cluster, shards: layout.shards }, shards, warnings, removals })
     }
 
     /// The shards that none of the directories holds.
@@ -113,8 +125,7 @@ fn replay(
     groups: &mut BTreeMap<GroupId, ((u64, u64), Machine)>,
 ) -> Result<(), String> {
     let Replica { group, snapshot, entries, is_damaged } = replica;
-    let covered = snapshot.as_ref().map_or(LogId::ZERO, |snapshot| snapshot.last);
-    let last = entries.last().map_or(covered, |entry| entry.id);
+    let last = replica.last();
     if groups.get(group).is_none_or(|(best, _)| *best < (last.term, last.index)) {
         let mut machine = match snapshot {
             Some(snapshot) => {

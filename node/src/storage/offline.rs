@@ -15,13 +15,13 @@ use super::journal::CONFIGURED;
 use super::{
     Identity, InitialState, Options, SnapshotFiles, Snapshots, Storage, StorageError, entry, identity,
 };
-use crate::engine::{Batch, BatchTicket, CONTROLLER};
+use crate::engine::{Batch, BatchTicket};
 use crate::raft::{Entry, HardState, LogId, Persist, Snapshot, Ticket};
 
 /// The subdirectory in which a restore is assembled.
 const STAGING: &str = "restore.tmp";
 
-/// The readable state of one data group on one node.
+/// The readable state of one group on one node.
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub group: GroupId,
@@ -32,14 +32,22 @@ pub(crate) struct Replica {
     pub is_damaged: bool,
 }
 
-/// Visits each data group of a directory without modifying it.
+impl Replica {
+    /// The id of its last readable entry.
+    pub(crate) fn last(&self) -> LogId {
+        let covered = self.snapshot.as_ref().map_or(LogId::ZERO, |snapshot| snapshot.last);
+        self.entries.last().map_or(covered, |entry| entry.id)
+    }
+}
+
+/// Visits each group of a directory without modifying it.
 pub(crate) fn read_replicas(
     dir: &Path,
     mut visit: impl FnMut(Result<Replica, StorageError>),
 ) -> Result<(), StorageError> {
     let media = Directory::new(&dir.join("wal"), SyncMode::Never);
     let (log, snapshots) = (ordeal_wal::examine(&media)?, Snapshots::at(dir.join("snapshots")));
-    for (&id, state) in log.recovered.groups.range(u64::from(CONTROLLER.0) + 1..CONFIGURED) {
+    for (&id, state) in log.recovered.groups.range(..CONFIGURED) {
         let group = GroupId(u32::try_from(id).expect("auxiliary groups start at 2^32"));
         let read = || {
             let last = state.snapshot.map_or(LogId::ZERO, |(index, term)| LogId::new(index, term));

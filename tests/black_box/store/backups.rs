@@ -8,11 +8,13 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ordeal_client::wire::txn::{Txn, TxnOp};
-use ordeal_client::wire::{ReadLevel, shard_of};
+use ordeal_client::wire::{GroupId, MemberChange, NodeId, ReadLevel, shard_of};
 
-use super::{Contents, SetOnDrop, client, contents, fill, kv, migrate, serve, single, spawn_until};
+use super::{Contents, SetOnDrop, TIMEOUT, client, contents, fill, kv, migrate, serve, single, spawn_until};
+use crate::access::Detached;
+use crate::members::{ports, start};
 use crate::shards::{SixNodes, json};
-use crate::{ChildGuard, CommandOutput, ORDEAL, execute, ordeal, processes_of, wait_until};
+use crate::{ChildGuard, CommandOutput, ORDEAL, execute, have_converged, ordeal, processes_of, wait_until};
 
 const NEW_CLUSTER: &str = "00c0ffee00c0ff02";
 
@@ -155,6 +157,66 @@ fn survivors_of_a_lost_majority_are_restored_into_a_cluster_of_another_size() {
     assert_eq!(contents(&endpoints).len(), expected.len());
     execute(ordeal(["cluster", "down", "--dir"]).arg(&new)).exits(0);
     wait_until("the nodes have stopped", || processes_of(&new).is_empty());
+}
+
+#[test]
+fn an_offline_backup_refuses_the_directories_of_removed_nodes() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), ports::<5>());
+    let members = Vec::from_iter((1..=5).map(|id| format!("--member=n{id}=127.0.0.1:{}", ports[id - 1])));
+    let mut nodes = Vec::from_iter((1..=5).map(|id| start(dir.path(), id, ports[id - 1], &members)));
+    let endpoints = format!("127.0.0.1:{},127.0.0.1:{}", ports[0], ports[1]);
+    let change = |args: &[&str]| kv(&endpoints, &[args, &["--timeout=60s"]].concat()).exits(0);
+    let mut expected = fill(&endpoints, "old", 20, 10);
+    wait_until("every node has every log", || {
+        let all = ports.map(|port| format!("127.0.0.1:{port}")).join(",");
+        have_converged(&kv(&all, &["status", "--json"]).stdout, 5, 3)
+    });
+    // n5 misses its removal, and n4 takes part in its own.
+    drop(nodes.pop());
+    change(&["member", "remove", "n5"]);
+    change(&["member", "remove", "n4"]);
+    // n3 leaves g1 while it is up, and g2 while it is down. It hears of that from the controller.
+    let remove_n3 =
+        |group| client(&endpoints).change_members(GroupId(group), &MemberChange::Remove { node: NodeId(3) });
+    remove_n3(1).unwrap();
+    drop(nodes.remove(2));
+    remove_n3(2).unwrap();
+    nodes.push(start(dir.path(), 3, ports[2], &members));
+    wait_until("the controller knows", || {
+        let members = &client(&endpoints).configuration(None).unwrap().groups[&GroupId(2)].members;
+        !members.contains_key(&NodeId(3))
+    });
+    wait_until("n3 has the controller's log", || {
+        let last =
+            |port| ordeal_client::status(&format!("127.0.0.1:{port}"), TIMEOUT).unwrap().groups[0].last;
+        ports[..2].iter().all(|&port| last(port) == last(ports[2]))
+    });
+    expected.extend(fill(&endpoints, "new", 20, 10));
+    drop(nodes);
+
+    let file = dir.path().join("backup");
+    let save = |args: &[&str]| execute(ordeal(["node", "backup"]).arg(&file).args(args).current_dir(&dir));
+    save(&["4"]).exits(13).reports_error("n4 was removed");
+    save(&["3"]).exits(13).reports_error("n3 was removed from g1, n3 was removed from g2");
+    save(&["1", "5"]).exits(13).reports_error("n5 was removed from the cluster");
+    save(&["4", "--allow-missing"]).exits(13).reports_error("n4 was removed");
+    assert!(!file.exists());
+    save(&["3", "1"]).exits(0);
+    assert_eq!(restored(&file), expected);
+    std::fs::remove_file(&file).unwrap();
+    save(&["4", "--allow-removed"]).exits(0).stderr_has("warning: n4 was removed");
+    assert_eq!(restored(&file).len(), 20);
+}
+
+#[test]
+fn an_offline_backup_refuses_a_node_that_a_local_cluster_replaced_while_it_was_down() {
+    let cluster = Detached::up(&["--net", "proxy"]);
+    cluster.kv(&["put", "key", "value"]).exits(0);
+    for command in [&["kill", "n3"][..], &["replace", "n3", "n4"], &["down"]] {
+        cluster.run(&[&["cluster"], command].concat()).exits(0);
+    }
+    cluster.run(&["node", "backup", "backup", "ordeal-cluster/n3"]).exits(13).reports_error("n3 was removed");
+    cluster.run(&["node", "backup", "backup", "ordeal-cluster/n4"]).exits(0);
 }
 
 #[test]
