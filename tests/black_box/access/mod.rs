@@ -1,9 +1,10 @@
-//! Reaching a local cluster: detaching, discovery, logs, HTTP and TLS.
+//! Reaching a local cluster: detaching, discovery, logs, HTTP, TLS and other users.
 
 pub(super) mod http;
 mod http_protocol;
 mod naming;
 mod tls;
+mod users;
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
