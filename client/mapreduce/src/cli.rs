@@ -59,6 +59,7 @@ enum Command {
     --mapper ./map.sh --combiner ./reduce.sh --reducer ./reduce.sh
 
 To resume an interrupted job, repeat its command. That is refused if its inputs or programs have changed.
+The programs always get the environment variables with which the job was submitted.
 
 Properties with an effect, also under their deprecated names:
   mapreduce.job.reduces, mapreduce.task.timeout

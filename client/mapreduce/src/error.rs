@@ -21,6 +21,10 @@ pub(crate) enum Error {
     OtherJob { output: PathBuf, reason: &'static str },
     #[error("{} has changed since the unfinished job in {} was submitted\nhint: its results so far are out of date; to start again: rm -r {}", .path.display(), .output.display(), quote(.output))]
     Changed { output: PathBuf, path: PathBuf },
+    #[error("the variable {name} has another value than when the unfinished job in {} was submitted\nhint: to resume the job with the old value, unset it; to start again: rm -r {}", .output.display(), quote(.output))]
+    ChangedVariable { output: PathBuf, name: String },
+    #[error("cannot read the job's environment in {}: {source}\nhint: all processes of a job must run as the user who submitted it", .path.display())]
+    Environment { path: PathBuf, source: io::Error },
     #[error("cannot read the input {}: {source}\nhint: --input takes regular files, directories of them, or patterns", .path.display())]
     Input { path: PathBuf, source: io::Error },
     #[error("no job writes to {}\nhint: use the --output and --endpoints of `ordeal mr coordinator`", .0.display())]
@@ -47,10 +51,11 @@ impl Error {
             | Error::OutputExists(_)
             | Error::OtherJob { .. }
             | Error::Changed { .. }
+            | Error::ChangedVariable { .. }
             | Error::Store(ClientError::Config(_)) => 2,
             Error::Input { .. } | Error::NoJob(_) | Error::Format { .. } => 3,
             Error::Store(_) | Error::Interrupted(_) => 5,
-            Error::Embedded(_) | Error::Io { .. } => 13,
+            Error::Embedded(_) | Error::Environment { .. } | Error::Io { .. } => 13,
         }
     }
 

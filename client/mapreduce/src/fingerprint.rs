@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::environment::{Environment, is_setting};
+
 const SCRIPT_EXTENSIONS: [&str; 12] =
     ["awk", "bash", "jq", "js", "lua", "php", "pl", "pm", "py", "R", "rb", "sh"];
 /// Larger files are not searched for the names of others.
@@ -30,6 +32,13 @@ pub(crate) struct Fingerprint {
     crc32: u32,
     /// The role whose command names this program. Each of its tasks checks the file.
     pub program_of: Option<String>,
+}
+
+/// What a command and its scripts mention.
+pub(crate) struct Dependencies {
+    pub files: Vec<Dependency>,
+    /// Every word that could name a variable.
+    pub variables: BTreeSet<String>,
 }
 
 /// A file that a command may use.
@@ -66,23 +75,37 @@ impl Fingerprint {
     }
 }
 
-/// Finds the files of a command that runs in `dir`. Empty files and the targets of `>` are left out, since
-/// programs use them as flags and logs.
-pub(crate) fn dependencies(command: &OsStr, dir: &Path) -> Vec<Dependency> {
-    let search_path: Vec<_> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
+/// Finds the files and variables of a command that runs in `dir`. Empty files and those that it writes are left out,
+/// since programs use them as flags and logs.
+pub(crate) fn dependencies(command: &OsStr, dir: &Path, environment: &Environment) -> Dependencies {
+    let search_path = |name| {
+        let entries = environment.get(name).map(std::env::split_paths).into_iter().flatten();
+        Vec::from_iter(entries.map(|entry| dir.join(entry)))
+    };
+    let (program_dirs, module_dirs) = (search_path("PATH"), search_path("PYTHONPATH"));
     let mut texts = VecDeque::from([(command.to_string_lossy().into_owned(), None::<PathBuf>)]);
     let (mut found, mut seen, mut written) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut variables = BTreeSet::new();
     while let Some((text, script_dir)) = texts.pop_front() {
-        let (text, is_command) = (expand_variables(&text, dir), script_dir.is_none());
-        let names = names(&text);
-        written
-            .extend(text.split('>').skip(1).filter_map(|rest| words(rest).next()).map(|name| dir.join(name)));
+        let mentioned = BTreeSet::from_iter(text.split(|it| !is_in_variable_name(it)).map(str::to_owned));
+        let (text, is_command) = (expand_variables(&text, dir, environment), script_dir.is_none());
+        let mut names = names(&text);
+        written.extend(written_names(&text).map(|name| dir.join(name)));
+        // A script in any language may get the name of a file from a variable.
+        let values =
+            mentioned.iter().filter(|name| is_setting(name)).filter_map(|name| environment.get(name));
+        names.extend(values.map(|value| value.to_string_lossy().into_owned()));
+        variables.extend(mentioned);
         let mut bases: Vec<PathBuf> = [dir.to_owned()].into_iter().chain(script_dir).collect();
+        names.extend(Vec::from_iter(bases.iter().flat_map(|base| matching_files(&text, base))));
         if is_command {
             // The command may change its directory.
             bases.extend(names.iter().map(|name| dir.join(name)).filter(|path| path.is_dir()));
-            bases.extend(search_path.iter().map(|entry| dir.join(entry)));
         }
+        let is_installed = |path: &&PathBuf| SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir));
+        bases.extend(
+            program_dirs.iter().chain(&module_dirs).filter(|it| is_command || !is_installed(it)).cloned(),
+        );
         for path in bases.iter().flat_map(|base| names.iter().map(move |name| base.join(name))) {
             let is_within = |dirs: [&str; 3]| dirs.iter().any(|dir| path.starts_with(dir));
             let metadata = fs::metadata(&path).ok().filter(|it| it.is_file() && it.len() > 0);
@@ -103,7 +126,33 @@ pub(crate) fn dependencies(command: &OsStr, dir: &Path) -> Vec<Dependency> {
         }
     }
     found.retain(|dependency| !written.contains(&dependency.path));
-    found
+    Dependencies { files: found, variables }
+}
+
+/// The names of the files that a script writes with `>`, `tee`, or a call like `open("log", "a")`.
+fn written_names(text: &str) -> impl Iterator<Item = &str> {
+    let redirected = text.split('>').skip(1).filter_map(|rest| words(rest).next());
+    let teed = text.split("tee ").skip(1).filter_map(|rest| words(rest).find(|word| !word.starts_with('-')));
+    let opened = text.split("open(").skip(1).filter_map(|rest| {
+        let mut arguments = words(rest).filter(|word| *word != "mode");
+        let (name, mode) = (arguments.next()?, arguments.next()?);
+        ["a", "ab", "a+", "w", "wb", "w+", "x"].contains(&mode).then_some(name)
+    });
+    redirected.chain(teed).chain(opened)
+}
+
+/// The paths that match a script's patterns, such as `conf/*`. A lone `*` is more likely a multiplication.
+fn matching_files(text: &str, dir: &Path) -> impl Iterator<Item = String> {
+    let is_pattern = |word: &&str| {
+        word.contains('*')
+            && word.contains(['/', '.'])
+            && word.contains(char::is_alphanumeric)
+            && !word.contains("**")
+    };
+    let dir = PathBuf::from(glob::Pattern::escape(&dir.to_string_lossy()));
+    let patterns =
+        words(text).filter(is_pattern).filter_map(move |word| glob::glob(dir.join(word).to_str()?).ok());
+    patterns.flatten().flatten().take(FILES_MAX).map(|path| path.to_string_lossy().into_owned())
 }
 
 /// The possible file names in a script: its words, its quoted strings, and the Python modules that it imports.
@@ -115,7 +164,16 @@ fn names(text: &str) -> BTreeSet<String> {
         // What follows `$(dirname "$0")` is relative, despite its slash.
         names.extend(words(line).flat_map(|word| [word, word.trim_start_matches('/')]).map(str::to_owned));
         if words(line).any(|word| ["import", "-m"].contains(&word)) {
-            names.extend(words(line).map(|module| module.trim_start_matches('.').replace('.', "/") + ".py"));
+            let modules =
+                Vec::from_iter(words(line).map(|word| word.trim_start_matches('.').replace('.', "/")));
+            for module in &modules {
+                names.extend([format!("{module}.py"), format!("{module}/__init__.py")]);
+                if let [keyword, package, ..] = &modules[..]
+                    && keyword == "from"
+                {
+                    names.insert(format!("{package}/{module}.py"));
+                }
+            }
         }
     }
     names.retain(|name| !name.is_empty());
@@ -127,22 +185,26 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Replaces `~/`, `$NAME` and `${NAME}` as the shell would. Unknown variables become empty.
-fn expand_variables(text: &str, dir: &Path) -> String {
+fn expand_variables(text: &str, dir: &Path, environment: &Environment) -> String {
     let text = text.replace("~/", "$HOME/");
     let mut pieces = text.split('$');
     let mut expanded = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         let piece = piece.strip_prefix('{').unwrap_or(piece);
-        let rest = piece.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || it == '_');
+        let rest = piece.trim_start_matches(is_in_variable_name);
         let value = match &piece[..piece.len() - rest.len()] {
             "" => None,
-            "PWD" => Some(dir.into()),
-            name => std::env::var_os(name),
+            "PWD" => Some(dir.as_os_str()),
+            name => environment.get(name),
         };
         expanded += &value.unwrap_or_default().to_string_lossy();
         expanded += rest.strip_prefix('}').unwrap_or(rest);
     }
     expanded
+}
+
+fn is_in_variable_name(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || letter == '_'
 }
 
 #[cfg(test)]
@@ -162,16 +224,21 @@ mod tests {
             ("bin/lib.sh", ":"),
             ("log", "line"),
             ("flag", ""),
+            ("bin/tool.py", "pass"),
         ] {
             fs::write(dir.path().join(name), text).unwrap();
         }
+        let environment = Environment::default().with([("TABLE", "notes"), ("PATH", "bin")]);
         for (command, expected) in [
             ("python3 'my map.py'", &["my map.py", "helper.py", "stop words"][..]),
             ("cat|sh ${PWD}/bin/run.sh", &["bin/run.sh", "bin/lib.sh"]),
             ("cd bin && sh lib.sh", &["bin/lib.sh"]),
             ("grep --file=notes", &["notes"]),
+            ("awk '{ getline < ENVIRON[\"TABLE\"]; print 2 * 3 }'", &["notes"]),
+            ("cat not*s* ./no*", &["notes"]),
+            ("python3 -c 'from bin import tool; open(\"log\", \"a\")' | tee -a notes", &["bin/tool.py"]),
         ] {
-            let found = dependencies(command.as_ref(), dir.path());
+            let found = dependencies(command.as_ref(), dir.path(), &environment).files;
             let found: Vec<_> =
                 found.iter().filter_map(|it| it.path.strip_prefix(&dir).ok()?.to_str()).collect();
             assert_eq!(found, expected, "{command}");

@@ -4,6 +4,7 @@
 //! part-NNNNN, _SUCCESS       published when every task has committed
 //! _temporary/job.json        the manifest
 //! _temporary/JOB/ATTEMPT     one attempt's output
+//! _temporary/JOB/environment the variables of the programs
 //! _temporary/store/          the embedded store, if the job has one
 //! ```
 //!
@@ -24,8 +25,9 @@ use rustix::io::Errno;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::environment::Environment;
 use crate::error::{Error, Result};
-use crate::fingerprint::{Fingerprint, dependencies};
+use crate::fingerprint::{Dependencies, Fingerprint, dependencies};
 use crate::input::Input;
 use crate::properties::{Properties, Streaming};
 use crate::shuffle::Shuffle;
@@ -35,6 +37,7 @@ use crate::{FORMAT, log, random};
 const MAPS_MAX: u32 = 50_000;
 const TEMPORARY: &str = "_temporary";
 const SUCCESS: &str = "_SUCCESS";
+const ENVIRONMENT: &str = "environment";
 
 /// A job's definition. Only an equal definition resumes a job.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,11 +92,23 @@ impl Spec {
         running.filter_map(|(role, command)| Some((role, command?)))
     }
 
+    /// Adds the variables that the job's flags set.
+    fn complete(&self, inherited: Environment) -> Environment {
+        inherited.with(self.properties.variables()).with(&self.environment)
+    }
+
+    /// Returns what each role's command may use.
+    fn dependencies(&self, environment: &Environment) -> Vec<(&'static str, Dependencies)> {
+        let dir = Path::new(&self.directory);
+        self.commands().map(|(role, command)| (role, dependencies(command, dir, environment))).collect()
+    }
+
     /// Reads every file that determines the output.
     fn fingerprints(&self) -> Result<Vec<Fingerprint>> {
         let mut fingerprints = Vec::new();
-        for (role, command) in self.commands() {
-            let found = dependencies(command, Path::new(&self.directory));
+        for (role, Dependencies { files: found, .. }) in
+            self.dependencies(&self.complete(Environment::current()))
+        {
             // A word that names an unreadable file does not refer to it.
             fingerprints
                 .extend(found.iter().flat_map(|it| Fingerprint::of(&it.path, it.is_program.then_some(role))));
@@ -165,7 +180,7 @@ impl Output {
     }
 
     /// Writes the manifest of a new job to an empty directory, or returns the equal job that is already there if
-    /// none of its files has changed.
+    /// none of its files and variables has changed.
     pub fn submit(path: &Path, mut new: Job) -> Result<(Output, Job)> {
         if path.exists() && !path.is_dir() {
             return Err(Error::OutputExists(path.to_owned()));
@@ -182,10 +197,7 @@ impl Output {
         }
         match output.job()? {
             Some(job) if job.id == new.id => Ok((output, job)),
-            Some(job) if job.spec == new.spec => match output.changed_file(&job) {
-                Some(path) => Err(Error::Changed { output: output.0, path }),
-                None => Ok((output, job)),
-            },
+            Some(job) if job.spec == new.spec => output.check_unchanged(&job).map(|()| (output, job)),
             _ => Err(Error::OtherJob { output: output.0, reason: "with other inputs or settings" }),
         }
     }
@@ -197,6 +209,16 @@ impl Output {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(Error::at(&self.manifest())(error)),
         }
+    }
+
+    /// Returns the variables of a job's programs.
+    pub fn environment(&self, job: &Job) -> Result<Environment> {
+        let path = self.work_dir(job).join(ENVIRONMENT);
+        let inherited = match job.format {
+            ..=2 => Environment::current(),
+            _ => Environment::read(&path).map_err(|source| Error::Environment { path, source })?,
+        };
+        Ok(job.spec.complete(inherited))
     }
 
     pub fn work_dir(&self, job: &Job) -> PathBuf {
@@ -222,7 +244,7 @@ impl Output {
     /// Whether any attempt has left a file.
     pub fn has_attempts(&self, job: &Job) -> bool {
         let entries = fs::read_dir(self.work_dir(job)).into_iter().flatten();
-        entries.flatten().any(|entry| entry.file_name() != SUCCESS)
+        entries.flatten().any(|entry| entry.file_name() != SUCCESS && entry.file_name() != ENVIRONMENT)
     }
 
     /// Renames the last phase's attempts to their final names, and then `_SUCCESS`. It can be repeated after
@@ -258,25 +280,31 @@ impl Output {
         }
     }
 
-    /// Finds a file that has changed since the job was submitted.
-    fn changed_file(&self, job: &Job) -> Option<PathBuf> {
-        if job.format > 1 {
-            return job
-                .fingerprints
-                .iter()
-                .find(|file| !file.is_current())
-                .map(|file| file.path.clone().into());
+    /// Fails if the job would now run with other settings than it was submitted with.
+    fn check_unchanged(&self, job: &Job) -> Result<()> {
+        let (saved, current) = (self.environment(job)?, job.spec.complete(Environment::current()));
+        let found = job.spec.dependencies(&saved);
+        if let Some(name) = found.iter().find_map(|(_, found)| saved.changed_in(&current, &found.variables)) {
+            return Err(Error::ChangedVariable { output: self.0.clone(), name: name.clone() });
         }
-        // Without fingerprints, only modification times are compared.
+        let mut files = found.into_iter().flat_map(|(_, found)| found.files);
         let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
-        let found = job
-            .spec
-            .commands()
-            .flat_map(|(_, command)| dependencies(command, Path::new(&job.spec.directory)));
-        found
-            .filter(|it| it.is_program)
-            .map(|it| it.path)
-            .find(|path| modified(path) > modified(&self.manifest()))
+        let is_new = |path: &Path| {
+            job.fingerprints.iter().all(|file| Path::new(&file.path) != path) && File::open(path).is_ok()
+        };
+        let edited =
+            job.fingerprints.iter().find(|file| !file.is_current()).map(|file| PathBuf::from(&file.path));
+        let changed = edited.or_else(|| {
+            let file = files.find(|file| match job.format {
+                // Without fingerprints, only modification times are compared.
+                1 => file.is_program && modified(&file.path) > modified(&self.manifest()),
+                // It searched fewer places, so a file without a fingerprint need not be new.
+                2 => false,
+                _ => is_new(&file.path),
+            });
+            file.map(|file| file.path)
+        });
+        changed.map_or(Ok(()), |path| Err(Error::Changed { output: self.0.clone(), path }))
     }
 
     fn manifest(&self) -> PathBuf {
@@ -288,6 +316,7 @@ impl Output {
         let work = self.work_dir(job);
         fs::create_dir_all(&work)?;
         File::create(work.join(SUCCESS))?.sync_all()?;
+        Environment::current().write(&work.join(ENVIRONMENT))?;
         let draft = work.join("job.json");
         let mut file = File::create(&draft)?;
         file.write_all(&serde_json::to_vec(job)?)?;

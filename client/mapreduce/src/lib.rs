@@ -12,12 +12,13 @@
 //! cli ─▶ coordinator ─▶ store ─▶ state             leases, retries and commits
 //!    └─▶ worker ─▶ task ─▶ program ─▶ stderr       child processes and their counters
 //!                      └─▶ sort ─▶ merge           the external sort
-//!        job ─▶ input, fingerprint                 the manifest, its files and the output directory
+//!        job ─▶ input, fingerprint, environment    the manifest, its files and the output directory
 //!        properties ─▶ shuffle ─▶ key_fields       Hadoop's options and its rules for keys
 //! ```
 
 pub mod cli;
 mod coordinator;
+mod environment;
 mod error;
 mod fingerprint;
 mod input;
@@ -40,8 +41,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{self, IsTerminal, Write};
 
 /// Version of the manifest, the state record and the intermediate files. A job of format 1 continues in that
-/// format: it sorts whole lines, and has no properties, fingerprints or counters.
-const FORMAT: u32 = 2;
+/// format: it sorts whole lines, and has no properties, fingerprints or counters. Before format 3, a job saved no
+/// environment.
+const FORMAT: u32 = 3;
 
 /// Whether `ORDEAL_MUTANT` selects the injected bug `name`. Always false without the `mutants` feature.
 fn mutant(name: &str) -> bool {

@@ -15,6 +15,7 @@ use std::process::Command;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
+use crate::environment::Environment;
 use crate::error::about;
 use crate::input::Input;
 use crate::job::{Job, Output, sync};
@@ -30,6 +31,7 @@ use crate::{log, mutant};
 pub(crate) struct Task<'a> {
     pub job: &'a Job,
     pub streaming: &'a Streaming,
+    pub environment: &'a Environment,
     pub output: &'a Output,
     pub attempt: &'a Attempt,
     /// For a reduce task, the committed attempt of each map.
@@ -174,7 +176,7 @@ impl Task<'_> {
     fn command(&self, script: &OsStr, split: Option<&Split<'_>>) -> Command {
         let mut command = Command::new("/bin/sh");
         command.arg("-c").arg(script).current_dir(&self.job.spec.directory);
-        command.envs(self.job.spec.properties.variables()).envs(&self.job.spec.environment);
+        command.env_clear().envs(self.environment.for_program());
         let (job, index) = (format!("{}_0001", self.job.id), self.index());
         let task = format!("{job}_{}_{index:06}", if split.is_some() { 'm' } else { 'r' });
         command.envs([

@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use crate::environment::Environment;
 use crate::error::{Error, Result};
 use crate::job::{Job, Output};
 use crate::merge::Resources;
@@ -57,9 +58,14 @@ impl Worker<'_> {
     /// Works until the job ends or the worker is stopped, and returns the job's outcome if it has one.
     pub fn run(&mut self) -> Result<Option<Outcome>> {
         let id = random();
+        let environment = match self.output.environment(self.job) {
+            Ok(environment) => environment,
+            // The files of a job are removed when it ends.
+            Err(error) => return self.store.update(self.job, |_| ())?.0.outcome.map(Some).ok_or(error),
+        };
         while !self.stop.load(Ordering::Relaxed) {
             match self.store.update(self.job, |state| state.claim(id))? {
-                (_, Some(attempt)) => self.execute(&attempt)?,
+                (_, Some(attempt)) => self.execute(&attempt, &environment)?,
                 (State { outcome: Some(outcome), .. }, None) => return Ok(Some(outcome)),
                 _ if mutant("mr-worker-exits-early") => break,
                 _ => sleep(POLL_INTERVAL),
@@ -68,13 +74,13 @@ impl Worker<'_> {
         Ok(None)
     }
 
-    fn execute(&mut self, attempt: &Attempt) -> Result<()> {
+    fn execute(&mut self, attempt: &Attempt, environment: &Environment) -> Result<()> {
         let (job, output, started) = (self.job, self.output, Instant::now());
         let maps = if attempt.task < job.maps { Vec::new() } else { self.store.commits(job, job.maps)? };
         let (cancelled, work_dir) = (AtomicBool::new(false), output.work_dir(job));
         let resources = Resources::new(self.memory, self.siblings, &work_dir, &cancelled);
         let streaming = &job.streaming()?;
-        let task = Task { job, streaming, output, attempt, maps: &maps, resources };
+        let task = Task { job, streaming, environment, output, attempt, maps: &maps, resources };
         let (running, finished) = mpsc::channel::<()>();
         let (is_held, result) = thread::scope(|scope| {
             let thread = scope.spawn(|| {

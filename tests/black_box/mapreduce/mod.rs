@@ -268,7 +268,7 @@ fn separate_processes_share_a_store_and_refuse_another_version() {
         execute(&mut mr("status --json")).stdout.contains(r#""phase":"map""#)
     });
     let manifest = sandbox.read("out/_temporary/job.json");
-    for (from, to) in [(r#""format":2"#, r#""format":3"#), (r#""maps""#, r#""new":1,"maps""#)] {
+    for (from, to) in [(r#""format":3"#, r#""format":4"#), (r#""maps""#, r#""new":1,"maps""#)] {
         fs::write(sandbox.path("out/_temporary/job.json"), manifest.replace(from, to)).unwrap();
         execute(&mut mr("worker")).exits(3).reports_error("manifest");
     }

@@ -42,12 +42,45 @@ fn changed_programs_and_inputs_are_refused() {
     execute(job().arg("--attempts=1")).exits(1).reports_error("map.sh has changed");
 }
 
+#[test]
+fn every_task_gets_the_variables_that_the_job_was_submitted_with() {
+    let sandbox = Sandbox::new(&[b"a\n", b"b\n"]);
+    // It reads variables without spelling their names.
+    let script = format!(
+        "read line; [ $line = a ] || [ -e go ] || {} | cat; [ -s extra.sh ] && . ./extra.sh\n\
+         echo $line $NAMED $(env | grep ^HID | sort)",
+        sandbox.endless()
+    );
+    fs::write(sandbox.path("map.sh"), script).unwrap();
+    let job = || sandbox.job("sh map.sh", "cat", "--workers=1");
+    let first =
+        job().envs([("NAMED", "old"), ("HIDDEN", "old"), ("TOKEN", "s3cret")]).stderr(Stdio::null()).spawn();
+    let first = ChildGuard(first.unwrap());
+    wait_until("the second map blocks", || !processes_of(&sandbox.path("endless")).is_empty());
+    drop(first);
+    wait_until("no process is left", || processes_of(sandbox.0.path()).is_empty());
+    fs::write(sandbox.path("go"), "").unwrap();
+    let mut readable = Command::new("find");
+    readable.args(["out", "-type", "f", "-perm", "/077", "-exec", "grep", "-l", "s3cret", "{}", "+"]);
+    assert_eq!(execute(readable.current_dir(&sandbox.0)).stdout, "");
+
+    execute(job().env("NAMED", "new")).exits(2).reports_error("NAMED");
+    fs::write(sandbox.path("extra.sh"), "NAMED=new").unwrap();
+    execute(&mut job()).exits(2).reports_error("extra.sh has changed");
+    fs::remove_file(sandbox.path("extra.sh")).unwrap();
+    execute(job().envs([("HIDDEN", "new"), ("HIDDEN_TOO", "new"), ("SHLVL", "9")]))
+        .exits(0)
+        .stderr_has("resuming");
+    assert_eq!(sandbox.take_output(), [b"a old HIDDEN=old\t\nb old HIDDEN=old\t\n"]);
+}
+
 /// Each archive holds a job that was killed during its second map task, and its two values in the store. `DIR` in
 /// the manifest stands for the bytes of the working directory.
 #[test]
 fn interrupted_jobs_of_every_format_resume() {
     let mapper = "echo $mapreduce_task_partition >> ran; sh map.sh";
-    for (format, expected) in [(1, "a\nc\n|b\nd\nx\ta\n"), (2, "a\t\nc\t\n|b\t\nd\t\nx\ta\n")] {
+    let with_tabs = "a\t\nc\t\n|b\t\nd\t\nx\ta\n";
+    for (format, expected) in [(1, "a\nc\n|b\nd\nx\ta\n"), (2, with_tabs), (3, with_tabs)] {
         let sandbox = Sandbox(tempfile::tempdir().unwrap());
         let dir = sandbox.0.path().canonicalize().unwrap();
         let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
