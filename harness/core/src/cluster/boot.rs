@@ -1,7 +1,7 @@
 //! Starts a whole cluster of a system file: each node and job as soon as those that it waits for allow it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,8 @@ use super::running::Purpose;
 use crate::lab::machine::Root;
 use crate::node_id::NodeId;
 use crate::system::external::Condition;
-use crate::system::external::child::{Group, read_end};
+use crate::system::external::child::Group;
+use crate::system::external::output::Output;
 use crate::system::{ExternalSystem, System, quote_tail};
 use crate::threads::Lock;
 
@@ -45,7 +46,7 @@ struct Obstacle {
 /// A job that runs. Dropping it kills it.
 struct Job {
     process: Group,
-    output: File,
+    output: Output,
     _root: Option<Root>,
 }
 
@@ -172,7 +173,7 @@ impl Boot<'_> {
     fn poll_job(&mut self, node: NodeId) -> anyhow::Result<Option<Obstacle>> {
         let Some(job) = self.jobs.get_mut(&node) else { return Ok(None) };
         let (label, status) = (self.system.label(node), job.process.status());
-        let output = || read_end(&job.output);
+        let output = || job.output.end();
         let Some(status) = status else {
             if self.reached[&node] == Condition::Started && self.system.check_ready(node, output).is_ok() {
                 self.reached.insert(node, Condition::Ready);
@@ -206,16 +207,15 @@ impl Job {
         let mount =
             |image: &crate::lab::image::Image| Root::mount(&place.dir.with_file_name("machine"), &image.root);
         let root = system.image_of(node).map(mount).transpose()?;
-        let output =
-            File::options().create(true).read(true).append(true).open(place.dir.with_file_name("output"))?;
+        let output = Output::logged_to(&place.dir.with_file_name("output"))?;
         system.initialize(&place)?;
         Ok(Job { process: Job::spawn(system, node, &output)?, output, _root: root })
     }
 
-    fn spawn(system: &ExternalSystem, node: NodeId, output: &File) -> anyhow::Result<Group> {
+    fn spawn(system: &ExternalSystem, node: NodeId, output: &Output) -> anyhow::Result<Group> {
         let processes = system.starting_processes(&system.place_of(node)?, true)?;
         ensure!(processes.len() == 1, "a job has one [[process]]");
-        let stdio = [Stdio::null(), output.try_clone()?.into(), output.try_clone()?.into()];
+        let stdio = [Stdio::null(), output.stdio()?, output.stdio()?];
         Group::spawn_at(system.speed(), &mut processes[0].wrapped(), stdio)
     }
 }

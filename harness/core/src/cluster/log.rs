@@ -1,16 +1,16 @@
 //! A node's output: one rotating file across restarts, the times of its lines, and the last lines in memory.
 //!
-//! The log stays as the node wrote it, but for its secrets. Beside it, `log.times` has a header with the format's version and the number
-//! of bytes that came before this log, and then lines of `OFFSET NANOSECONDS`. Each gives the time at which the output
-//! from that offset on arrived.
+//! The log stays as the node wrote it, but for its secrets. Beside it, `log.times` has a header with the format's
+//! version and the number of bytes that came before this log, and then lines of `OFFSET NANOSECONDS`. Each gives the
+//! time at which the output from that offset on arrived.
 
 use std::collections::VecDeque;
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::secrets;
+use crate::system::rotating_file::RotatingFile;
 use crate::system::{printable, stack_trace};
 
 /// Follows the name of a log in that of its times.
@@ -18,8 +18,6 @@ pub(crate) const TIMES_SUFFIX: &str = ".times";
 /// The start of a file of times, with the version of the format.
 pub(crate) const TIMES_HEADER: &str = "ordeal-log-times 1";
 
-/// The size of the log, or of its times, at which both are rotated to `log.old`.
-const LOG_BYTES_MAX: u64 = 8 << 20;
 /// Lines that arrive within this time share a stamp, so that a flood of output costs few further writes.
 const RESOLUTION_NS: u64 = 500_000;
 /// The lines kept for a crash report.
@@ -27,9 +25,12 @@ const LAST_LINES: usize = 40;
 
 /// A node's log.
 pub(super) struct NodeLog {
-    path: PathBuf,
     clock: Arc<dyn Fn() -> u64 + Send + Sync>,
-    files: Files,
+    log: RotatingFile,
+    /// It is rotated together with the log, when either is full.
+    times: RotatingFile,
+    /// The last stamp, if the next line may share it.
+    stamp_ns: Option<u64>,
     /// The bytes in earlier files.
     rotated: u64,
     /// The offset of the node's last start.
@@ -37,35 +38,29 @@ pub(super) struct NodeLog {
     last: VecDeque<String>,
 }
 
-/// The files that are being written.
-struct Files {
-    log: File,
-    log_bytes: u64,
-    times: File,
-    times_bytes: u64,
-    /// The last stamp, if the next line may share it.
-    stamp_ns: Option<u64>,
-}
-
 impl NodeLog {
     /// Opens the log for appending.
     pub(super) fn open(path: &Path, clock: Arc<dyn Fn() -> u64 + Send + Sync>) -> io::Result<NodeLog> {
-        let files = Files::open(path, 0)?;
-        let start = files.log_bytes;
-        Ok(NodeLog { path: path.to_owned(), clock, files, rotated: 0, start, last: VecDeque::new() })
+        let (log, mut times) = (RotatingFile::open(path)?, RotatingFile::open_beside(path, TIMES_SUFFIX)?);
+        let start = log.bytes();
+        if start == 0 || times.bytes() == 0 {
+            times.clear()?;
+            times.append(format!("{TIMES_HEADER} 0\n").as_bytes())?;
+        }
+        Ok(NodeLog { clock, log, times, stamp_ns: None, rotated: 0, start, last: VecDeque::new() })
     }
 
     /// Marks a start of the node and clears the tail.
     pub(super) fn begin(&mut self, line: &str) -> io::Result<()> {
         self.last.clear();
         self.note(line)?;
-        self.start = self.files.log_bytes;
+        self.start = self.log.bytes();
         Ok(())
     }
 
     /// Returns the output since the last start, or since the last rotation.
     pub(super) fn since_start(&self) -> String {
-        let bytes = std::fs::read(&self.path).unwrap_or_default();
+        let bytes = std::fs::read(self.log.path()).unwrap_or_default();
         let recent = usize::try_from(self.start).ok().and_then(|start| bytes.get(start..));
         String::from_utf8_lossy(recent.unwrap_or_default()).into_owned()
     }
@@ -96,56 +91,38 @@ impl NodeLog {
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.files.log_bytes.max(self.files.times_bytes) >= LOG_BYTES_MAX {
+        if self.log.is_full() || self.times.is_full() {
             self.rotate()?;
         }
-        let (now_ns, files) = ((self.clock)(), &mut self.files);
-        if files.stamp_ns.is_none_or(|stamp_ns| now_ns >= stamp_ns + RESOLUTION_NS) {
-            let stamp = format!("{} {now_ns}\n", files.log_bytes);
-            (files.stamp_ns, files.times_bytes) = (Some(now_ns), files.times_bytes + stamp.len() as u64);
+        let now_ns = (self.clock)();
+        if self.stamp_ns.is_none_or(|stamp_ns| now_ns >= stamp_ns + RESOLUTION_NS) {
+            self.stamp_ns = Some(now_ns);
             // The output matters more than its time.
-            let _ = files.times.write_all(stamp.as_bytes());
+            let _ = self.times.append(format!("{} {now_ns}\n", self.log.bytes()).as_bytes());
         }
         if !bytes.ends_with(b"\n") {
             // A reader ends the line at the next stamp.
-            files.stamp_ns = None;
+            self.stamp_ns = None;
         }
-        files.log_bytes += bytes.len() as u64;
-        files.log.write_all(bytes)
+        self.log.append(bytes)
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        let old = with_suffix(&self.path, ".old");
-        std::fs::rename(&self.path, &old)?;
-        std::fs::rename(with_suffix(&self.path, TIMES_SUFFIX), with_suffix(&old, TIMES_SUFFIX))?;
-        self.rotated += self.files.log_bytes;
-        (self.files, self.start) = (Files::open(&self.path, self.rotated)?, 0);
-        Ok(())
+        let bytes = self.log.bytes();
+        self.log.rotate()?;
+        self.times.rotate()?;
+        self.rotated += bytes;
+        self.start = 0;
+        self.stamp_ns = None;
+        self.times.append(format!("{TIMES_HEADER} {}\n", self.rotated).as_bytes())
     }
-}
-
-impl Files {
-    fn open(path: &Path, rotated: u64) -> io::Result<Files> {
-        let open = |path: &Path| OpenOptions::new().create(true).append(true).open(path);
-        let (log, mut times) = (open(path)?, open(&with_suffix(path, TIMES_SUFFIX))?);
-        let log_bytes = log.metadata()?.len();
-        if log_bytes == 0 || times.metadata()?.len() == 0 {
-            times.set_len(0)?;
-            times.write_all(format!("{TIMES_HEADER} {rotated}\n").as_bytes())?;
-        }
-        Ok(Files { times_bytes: times.metadata()?.len(), log, log_bytes, times, stamp_ns: None })
-    }
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut path = path.as_os_str().to_owned();
-    path.push(suffix);
-    path.into()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const LOG_BYTES_MAX: u64 = 8 << 20;
 
     #[test]
     fn a_log_stays_bounded_and_keeps_its_tail() {

@@ -11,6 +11,7 @@ mod clients;
 pub(crate) mod external;
 mod fault_list;
 pub(crate) mod maelstrom;
+pub(crate) mod rotating_file;
 pub(crate) mod sdk;
 mod signals;
 pub(crate) mod stack_trace;

@@ -18,12 +18,13 @@ use super::process_model::ProcessModel;
 use super::{Checker, Context, Generator, Operation, Recording, Setup, Workload};
 use crate::lab::clocks::Speed;
 use crate::op::{Completion, Op, Value, json};
-use crate::system::external::child::{
-    self, LineProcess, OUTPUT_TOTAL_BYTES_MAX, REPLY_TIMEOUT, copy, read_end,
-};
+use crate::system::external::child::{self, LineProcess, REPLY_TIMEOUT, copy};
+use crate::system::external::output::Output;
 use crate::system::external::{WorkloadPrograms, excerpt};
 use crate::system::{printable, quote_tail};
 
+/// How much a checker may print to stdout.
+const REPLY_BYTES_MAX: u64 = 16 << 20;
 const GENERATOR_HINT: &str = r#"hint: answer `next` with one line like {"f": "read", "key": "k", "value": null} and `final` with a list of those; flush, and log to stderr"#;
 const CHECKER_HINT: &str = r#"hint: print one object like {"valid": false, "reason": "...", "operations": [17]}, and log to stderr; `ordeal check` runs the checker again"#;
 
@@ -34,7 +35,7 @@ pub(super) struct ProcessWorkload {
 
 struct ProcessGenerator {
     process: LineProcess,
-    log: File,
+    log: Output,
     /// The first error. The process is not asked again after it.
     error: Option<String>,
 }
@@ -66,9 +67,7 @@ impl Workload for ProcessWorkload {
     }
 
     fn generator(&self, setup: &Setup) -> anyhow::Result<Box<dyn Generator>> {
-        let path = setup.dir.join("generator.log");
-        let log = File::options().create(true).read(true).append(true).open(&path);
-        let log = log.with_context(|| format!("open {}", path.display()))?;
+        let log = Output::logged_to(&setup.dir.join("generator.log"))?;
         let process = LineProcess::start(Speed::REAL, &mut copy(&self.programs.generator), Some(&log))?;
         let mut generator = ProcessGenerator { process, log, error: None };
         let settings = &setup.settings;
@@ -118,7 +117,7 @@ impl ProcessGenerator {
     }
 
     fn describe(&self, description: &str) -> String {
-        format!("the generator {description}{}\n{GENERATOR_HINT}", quote_tail(&read_end(&self.log)))
+        format!("the generator {description}{}\n{GENERATOR_HINT}", quote_tail(&self.log.end()))
     }
 }
 
@@ -171,21 +170,18 @@ fn run_checker(
     budget: Budget,
 ) -> anyhow::Result<Analysis> {
     let (mut input, mut output, log) =
-        (write_input(operations).context("has no input")?, tempfile::tempfile()?, tempfile::tempfile()?);
+        (write_input(operations).context("has no input")?, tempfile::tempfile()?, Output::new()?);
     input.rewind()?;
     let models = Vec::from_iter(models.iter().map(ToString::to_string));
     let mut command = copy(command);
     command.env("ORDEAL_CONSISTENCY_MODELS", models.join(",")).stdin(input).stdout(output.try_clone()?);
     let within_limit = || {
-        ensure!(
-            output.metadata()?.len().max(log.metadata()?.len()) <= OUTPUT_TOTAL_BYTES_MAX,
-            "it printed over 16 MiB"
-        );
+        ensure!(output.metadata()?.len() <= REPLY_BYTES_MAX, "it printed over 16 MiB");
         Ok(())
     };
     let status = child::wait(&mut command, &log, budget.time, &within_limit).context("was stopped")?;
     within_limit().context("was stopped")?;
-    let (mut bytes, tail) = (Vec::new(), quote_tail(&read_end(&log)));
+    let (mut bytes, tail) = (Vec::new(), quote_tail(&log.end()));
     output.rewind().and_then(|()| output.read_to_end(&mut bytes))?;
     let text = String::from_utf8_lossy(&bytes);
     let reply = match serde_json::from_str::<Reply>(text.trim_start_matches('\u{feff}')) {

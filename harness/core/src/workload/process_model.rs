@@ -6,7 +6,6 @@
 //! and a flag tells the search to disregard what it finds. A failure is never a verdict.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fs::File;
 use std::hash::{Hash, Hasher};
 use std::io;
 use std::process::Command;
@@ -25,8 +24,9 @@ use super::linearizable::{Expectation, Specification, check_until};
 use super::{Checker, Operation, Recording};
 use crate::lab::clocks::Speed;
 use crate::op::{Value, json};
-use crate::system::external::child::{self, LineProcess, OUTPUT_TOTAL_BYTES_MAX, REPLY_TIMEOUT, read_end};
+use crate::system::external::child::{self, LineProcess, REPLY_TIMEOUT};
 use crate::system::external::excerpt;
+use crate::system::external::output::Output;
 use crate::system::{printable, quote_tail};
 use crate::threads::Lock;
 
@@ -102,7 +102,7 @@ struct Program {
 
 struct Connection {
     process: LineProcess,
-    log: File,
+    log: Output,
     reply_timeout: Duration,
     /// The end of the check's time.
     end: Instant,
@@ -270,7 +270,7 @@ struct OutOfTime;
 
 impl Connection {
     fn start(command: &Command, time: Duration) -> anyhow::Result<Connection> {
-        let log = tempfile::tempfile()?;
+        let log = Output::new()?;
         let process = LineProcess::start(Speed::REAL, &mut child::copy(command), Some(&log))?;
         // Even in a short check, a program that hangs must differ from a search that runs out of time.
         let reply_timeout = REPLY_TIMEOUT.min(time / 2);
@@ -295,7 +295,6 @@ impl Connection {
                 _ => bail!("exited without a reply to {}", excerpt(request)),
             },
         };
-        ensure!(self.log.metadata()?.len() <= OUTPUT_TOTAL_BYTES_MAX, "printed over 16 MiB to stderr");
         parse(line.trim_start_matches('\u{feff}'))
             .map_err(|error| anyhow!("printed {}: {}", excerpt(&line), printable(&error.to_string())))
     }
@@ -309,7 +308,7 @@ impl Connection {
     }
 
     fn with_stderr(&self, error: &anyhow::Error) -> anyhow::Error {
-        anyhow!("{error:#}{}", quote_tail(&read_end(&self.log)))
+        anyhow!("{error:#}{}", quote_tail(&self.log.end()))
     }
 }
 

@@ -1,9 +1,7 @@
 //! Helper processes of a system file: set-up steps, probe commands, clients, generators, checkers and models.
 
 use std::fmt::Display;
-use std::fs::File;
 use std::io::{self, BufReader, Write};
-use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -13,6 +11,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
+use super::output::Output;
 use super::socket::{Timed, read_line};
 use crate::lab::clocks::{Clocks, Speed};
 use crate::lab::sandbox::command::VARIABLES;
@@ -20,10 +19,6 @@ use crate::system::quote_tail;
 
 /// How long a generator or a model may take to reply, including its start.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How much a checker or a model may print to a temporary file.
-pub(crate) const OUTPUT_TOTAL_BYTES_MAX: u64 = 16 << 20;
-/// How much of the end of a process's output is read.
-const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
 /// A child in its own process group. Dropping it kills the group.
 pub(crate) struct Group {
@@ -45,9 +40,9 @@ impl LineProcess {
     pub(crate) fn start(
         speed: Speed,
         command: &mut Command,
-        log: Option<&File>,
+        log: Option<&Output>,
     ) -> anyhow::Result<LineProcess> {
-        let stderr = log.map(File::try_clone).transpose()?.map_or_else(Stdio::inherit, Stdio::from);
+        let stderr = log.map_or_else(|| Ok(Stdio::inherit()), Output::stdio)?;
         let mut group = Group::spawn_at(speed, command, [Stdio::piped(), Stdio::piped(), stderr])?;
         let deadline = Instant::now();
         let stdin = Timed { inner: group.child.stdin.take().expect("piped above"), deadline };
@@ -145,21 +140,22 @@ impl Drop for Group {
 
 /// Runs a command to completion and returns its status with its combined stdout and stderr.
 pub(super) fn output(mut command: Command, timeout: Duration) -> anyhow::Result<(ExitStatus, String)> {
-    let log = tempfile::tempfile().context("create a temporary file")?;
-    let status = wait(command.stdin(Stdio::null()).stdout(log.try_clone()?), &log, timeout, &|| Ok(()))?;
-    Ok((status, read_end(&log)))
+    let log = Output::new()?;
+    command.stdin(Stdio::null()).stdout(log.stdio()?);
+    let status = wait(&mut command, &log, timeout, &|| Ok(()))?;
+    Ok((status, log.end()))
 }
 
 /// Runs a command to completion, with its stderr in `log`. An error of `check` ends it early.
 pub(crate) fn wait(
     command: &mut Command,
-    log: &File,
+    log: &Output,
     timeout: Duration,
     check: &dyn Fn() -> anyhow::Result<()>,
 ) -> anyhow::Result<ExitStatus> {
-    let (mut group, since) = (Group::spawn(command.stderr(log.try_clone()?))?, Instant::now());
+    let (mut group, since) = (Group::spawn(command.stderr(log.stdio()?))?, Instant::now());
     while group.peek() == Ok(WaitStatus::StillAlive) {
-        ensure!(since.elapsed() < timeout, "still running after {timeout:?}{}", quote_tail(&read_end(log)));
+        ensure!(since.elapsed() < timeout, "still running after {timeout:?}{}", quote_tail(&log.end()));
         check()?;
         std::thread::sleep(Duration::from_millis(2));
     }
@@ -178,13 +174,4 @@ pub(crate) fn copy(command: &Command) -> Command {
     let mut copy = Command::new(command.get_program());
     copy.args(command.get_args()).envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     copy
-}
-
-/// Reads the end of a log file.
-pub(crate) fn read_end(log: &File) -> String {
-    let length = log.metadata().map_or(0, |meta| meta.len());
-    let from = length.saturating_sub(OUTPUT_BYTES_MAX);
-    let mut bytes = vec![0; usize::try_from(length - from).expect("at most OUTPUT_BYTES_MAX")];
-    let count = log.read_at(&mut bytes, from).unwrap_or(0);
-    String::from_utf8_lossy(&bytes[..count]).into_owned()
 }

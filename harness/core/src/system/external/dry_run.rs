@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use super::{ExternalSystem, PROBE_TIMEOUT, admin, hosts_of};
+use super::{ExternalSystem, PROBE_TIMEOUT, admin, expansion, hosts_of};
 use crate::lab::machine::Entry;
 use crate::node_id::NodeId;
 use crate::system::Place;
@@ -14,6 +14,10 @@ const SAMPLE_NODES: u32 = 15;
 impl ExternalSystem {
     /// Renders every template for a sample cluster, starts nothing, and returns the errors.
     pub(super) fn dry_run(&self) -> Vec<anyhow::Error> {
+        expansion::as_one_file(|| self.render_all())
+    }
+
+    fn render_all(&self) -> Vec<anyhow::Error> {
         let file = &self.file;
         let mut errors = Vec::new();
         // Templates often treat the first node specially.

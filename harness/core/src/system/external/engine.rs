@@ -22,15 +22,15 @@ pub(super) fn literal(text: &str) -> String {
 
 /// Returns whether a template has valid syntax.
 pub(super) fn compiles(template: &str) -> bool {
-    Engine::new().compile(template).is_ok()
+    super::expansion::can_parse(template) && Engine::new().compile(template).is_ok()
 }
 
 pub(super) fn engine() -> Engine<'static> {
     let mut engine = Engine::new();
-    engine.add_function("eq", |left: &Value, right: Value| match (left, &right) {
+    engine.add_function("eq", |left: &Value, right: &Value| match (left, right) {
         // Parameters are text even where they were declared as numbers.
         (Value::String(text), Value::Integer(number)) => *text == number.to_string(),
-        _ => *left == right,
+        _ => left == right,
     });
     let integer = |value: &Value| match value {
         Value::Integer(number) => Ok(*number),

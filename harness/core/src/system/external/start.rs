@@ -1,14 +1,16 @@
 //! The parts of a node's start that a system file decides: its files, its steps, its order and its ports.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 
 use super::file::Nodes;
+use super::output::Output;
 use super::roles::Condition;
 use super::{ExternalSystem, child, hosts_of};
 use crate::lab::clocks::Speed;
@@ -26,11 +28,15 @@ impl ExternalSystem {
         self.hosts.get_or_init(|| hosts);
         self.load_captured(dir)?;
         self.write_inline_files(self.cluster_dir.get_or_init(|| absolute))?;
-        if self.file.client.command.is_some() {
-            let path = dir.join("client.log");
-            let log = File::options().create(true).read(true).append(true).open(&path);
-            let log = log.with_context(|| format!("open {}", path.display()))?;
-            self.clients.log.get_or_init(|| log);
+        let has_client_process = |system: &ExternalSystem| system.file.client.command.is_some();
+        if self.clients.log.get().is_none()
+            && self.previous().into_iter().chain([self]).any(has_client_process)
+        {
+            let log = Arc::new(Output::logged_to(&std::path::absolute(dir.join("client.log"))?)?);
+            // Two versions must not both rotate the file.
+            for system in self.previous().into_iter().chain([self]) {
+                system.clients.log.get_or_init(|| Arc::clone(&log));
+            }
         }
         self.previous().map_or(Ok(()), |previous| previous.attach(place, dir))
     }

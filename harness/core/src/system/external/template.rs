@@ -12,6 +12,7 @@ use regex_lite::Regex;
 use upon::{Engine, Value};
 
 use super::engine::{engine, has_tags};
+use super::expansion;
 use super::file::{Argument, Argv, Scalar, SystemFile};
 use crate::node_id::NodeId;
 
@@ -67,7 +68,7 @@ impl<'a> Scope<'a> {
     }
 
     pub(super) fn render(&self, template: &str) -> anyhow::Result<String> {
-        self.render_with(&engine(), template)
+        self.render_with(engine(), template)
     }
 
     /// Renders a regular expression, in which the values of variables match literally.
@@ -77,7 +78,7 @@ impl<'a> Scope<'a> {
             Value::String(text) => Ok(out.write_str(&regex_lite::escape(text))?),
             _ => upon::fmt::default(out, value),
         });
-        Regex::new(&self.render_with(&engine, template)?).map_err(|error| {
+        Regex::new(&self.render_with(engine, template)?).map_err(|error| {
             let line = self.line_of(&[template]);
             anyhow!(
                 "{line}invalid regular expression: {error}\nhint: a backslash makes a character match itself"
@@ -136,13 +137,19 @@ impl<'a> Scope<'a> {
         }
     }
 
-    fn render_with(&self, engine: &Engine<'_>, template: &str) -> anyhow::Result<String> {
+    fn render_with(&self, engine: Engine<'_>, template: &str) -> anyhow::Result<String> {
         if !has_tags(template) {
             return Ok(template.to_owned());
         }
         let variables = Value::Map(self.variables.clone());
-        let rendered = engine.compile(template).and_then(|it| it.render_from(engine, &variables).to_string());
-        rendered.map_err(|error| self.explain(template, &error))
+        expansion::render(engine, template, &variables).map_err(|error| match error {
+            expansion::Error::Invalid(error) => self.explain(template, &error),
+            expansion::Error::Limit(limit) => anyhow!(
+                "{}{limit}: {}\nhint: use fewer loops within loops, and let an [[init]] step generate a large file",
+                self.line_of(&[template.trim_start().lines().next().unwrap_or_default()]),
+                super::excerpt(template)
+            ),
+        })
     }
 
     /// Names the line of the file and the word that a template error is about.

@@ -3,7 +3,6 @@
 //! If the process exits or hangs, its operation is unknown and the next operation starts a new process. A
 //! malformed reply is a bug in the client and ends the run, because its other replies cannot be trusted.
 
-use std::fs::File;
 use std::io;
 use std::process::Command;
 use std::sync::{Arc, OnceLock};
@@ -16,8 +15,9 @@ use serde_json::{Value as Json, json};
 use super::{NodeClient, reject, unsupported};
 use crate::lab::clocks::Speed;
 use crate::op::{Completion, Keys, Op};
-use crate::system::external::child::{LineProcess, read_end};
+use crate::system::external::child::LineProcess;
 use crate::system::external::excerpt;
+use crate::system::external::output::Output;
 use crate::system::{printable, quote_tail};
 
 /// Added to the deadline of a process's first operation, for its runtime to start.
@@ -43,7 +43,7 @@ pub(super) trait Transport: Send {
 #[derive(Debug, Default)]
 pub(in crate::system) struct Shared {
     /// Receives their stderr.
-    pub(in crate::system) log: OnceLock<File>,
+    pub(in crate::system) log: OnceLock<Arc<Output>>,
     /// The speed of the nodes, which they share. By default it is real time.
     pub(in crate::system) speed: OnceLock<Speed>,
     /// The first protocol error.
@@ -61,7 +61,7 @@ pub(in crate::system) struct ProcessClient {
 impl Shared {
     /// Returns the last lines of the clients' stderr, for an error message.
     pub(in crate::system) fn log_tail(&self) -> String {
-        self.log.get().map(|log| quote_tail(&read_end(log))).unwrap_or_default()
+        self.log.get().map(|log| quote_tail(&log.end())).unwrap_or_default()
     }
 }
 
@@ -100,7 +100,8 @@ impl Transport for ProcessClient {
         let (mut running, grace) = match self.running.take() {
             Some(running) => (running, speed.shorten(REPLY_GRACE, REPLY_GRACE_MIN)),
             None => {
-                let started = LineProcess::start(speed, &mut self.command, self.shared.log.get());
+                let started =
+                    LineProcess::start(speed, &mut self.command, self.shared.log.get().map(|log| &**log));
                 (started.or_else(|error| reject(format!("{error:#}")))?, START_GRACE)
             }
         };

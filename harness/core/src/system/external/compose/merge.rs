@@ -88,13 +88,12 @@ impl Compose {
             None => command.arg("--file").arg(&files.main),
         };
         let mut stdout = tempfile::tempfile().context("create a temporary file")?;
-        let mut stderr = tempfile::tempfile().context("create a temporary file")?;
+        let stderr = crate::system::external::output::Output::new()?;
         command.arg("config").args(flags).envs(assigned).stdin(Stdio::null()).stdout(stdout.try_clone()?);
-        let status =
-            child::wait(&mut command, &stderr, TIMEOUT, &|| check_size(&stdout).and(check_size(&stderr)))?;
-        ensure!(status.success(), "failed with {status}{}", quote_tail(&child::read_end(&stderr)));
+        let status = child::wait(&mut command, &stderr, TIMEOUT, &|| check_size(&stdout))?;
+        ensure!(status.success(), "failed with {status}{}", quote_tail(&stderr.end()));
         // Docker doubles every dollar sign, even in keys.
-        Ok(Output { document: read_all(&mut stdout)?.replace("$$", "$"), warnings: read_all(&mut stderr)? })
+        Ok(Output { document: read_all(&mut stdout)?.replace("$$", "$"), warnings: stderr.end() })
     }
 
     fn command(&self) -> Command {

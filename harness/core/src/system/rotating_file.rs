@@ -1,0 +1,73 @@
+//! A log file of bounded size. When it is full, it replaces the file with the suffix `.old`, and a new one begins.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// The size at which a file is full.
+const BYTES_MAX: u64 = 8 << 20;
+const OLD_SUFFIX: &str = ".old";
+
+#[derive(Debug)]
+pub(crate) struct RotatingFile {
+    path: PathBuf,
+    /// Where the previous file goes.
+    old_path: PathBuf,
+    file: File,
+    bytes: u64,
+}
+
+impl RotatingFile {
+    /// Opens the file for appending.
+    pub(crate) fn open(path: &Path) -> io::Result<RotatingFile> {
+        RotatingFile::open_beside(path, "")
+    }
+
+    /// Opens the file whose name is that of a log and a suffix. So is the name of its previous file.
+    pub(crate) fn open_beside(log: &Path, suffix: &str) -> io::Result<RotatingFile> {
+        let path = with_suffix(log, suffix);
+        let file = File::options().create(true).append(true).open(&path)?;
+        let old_path = with_suffix(&with_suffix(log, OLD_SUFFIX), suffix);
+        Ok(RotatingFile { bytes: file.metadata()?.len(), path, old_path, file })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the size of the current file.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes >= BYTES_MAX
+    }
+
+    /// Appends, after a rotation if the file is full.
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.is_full() {
+            self.rotate()?;
+        }
+        self.bytes += bytes.len() as u64;
+        self.file.write_all(bytes)
+    }
+
+    pub(crate) fn rotate(&mut self) -> io::Result<()> {
+        fs::rename(&self.path, &self.old_path)?;
+        self.file = File::options().create(true).append(true).open(&self.path)?;
+        self.bytes = 0;
+        Ok(())
+    }
+
+    pub(crate) fn clear(&mut self) -> io::Result<()> {
+        self.bytes = 0;
+        self.file.set_len(0)
+    }
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut path = path.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
+}
