@@ -56,6 +56,7 @@ fn a_write_outside_the_disk_makes_a_pass_weak() {
             assert_eq!(weakness["kind"], "outside-writes");
             assert!(weakness["reason"].as_str().unwrap().ends_with("/settings"), "{write}: {weakness}");
         }
+        assert_eq!(example.read("settings"), "old");
     }
 }
 

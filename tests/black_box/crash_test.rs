@@ -103,7 +103,7 @@ fn a_violation_from_before_a_failed_call_is_not_blamed_on_it() {
     for (fault, mark) in [("write-error", " fails"), ("sync-error", " fails"), ("full", "the disk is full")] {
         let Some(example) = example_if(SQLITE) else { return };
         let drop_writes = "def main() -> None:\n    import itertools, os\n    \
-            marker, write, count = __file__ + '.ran', Store.write, itertools.count()\n    \
+            marker, write, count = '../ran', Store.write, itertools.count()\n    \
             if os.path.exists(marker) and not os.listdir():\n        \
             Store.write = lambda *args: next(count) < 40 or write(*args)\n    \
             open(marker, 'w').close()\n";

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::{Args, FromArgMatches, ValueEnum};
 use ordeal_harness_core::internal::crash_test::{
-    self, COMMANDS, Commands, Config, Fault, KeptImage, Program, SETTINGS, Server, StoredTest,
+    self, COMMANDS, Commands, Config, Fault, KeptImage, Outside, Program, SETTINGS, Server, StoredTest,
 };
 use ordeal_harness_core::internal::secrets;
 use ordeal_harness_core::internal::spec::{Adapter, Checks, Environment, Layer, Request, TestSpec};
@@ -135,14 +135,21 @@ pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
     if let Some(nodes) = args.nodes {
         let mut output = Output::default();
         output.json = args.json;
-        return execute_request(args.cluster_request(nodes)?, &output, |summary| summary);
+        let request = args.cluster_request(nodes)?;
+        check_machine().map_err(set_up_error)?;
+        return execute_request(request, &output, |summary| summary);
+    }
+    // No program may start before the sandbox, not even the one that prints a version.
+    if !lab::is_inside() && args.commands()?.is_none() {
+        args.spec()?;
+    }
+    check_machine().map_err(set_up_error)?;
+    if let Entry::Elsewhere(code) = enter(NetChoice::Kernel).map_err(set_up_error)? {
+        return Ok(ExitCode::from(code));
     }
     let config = args.config()?;
     let kept = args.recheck.as_deref().map(|dir| KeptImage::read(&config, dir).map_err(not_an_image(dir)));
     let kept = kept.transpose()?;
-    if let Entry::Elsewhere(code) = enter_sandbox().map_err(set_up_error)? {
-        return Ok(ExitCode::from(code));
-    }
     let summary = match kept {
         Some(kept) => kept.recheck(&config),
         None => crash_test::run(&config, &args.store.store),
@@ -188,6 +195,7 @@ impl CrashTestArgs {
         let mut flags = self.flags()?;
         flags.overrides.nodes = Some(nodes);
         flags.options.strategy = Some(Strategy::Aimed);
+        flags.options.confined = Some(true);
         flags.options.audit_time = self.time.or(Some(TIME_DEFAULT));
         Ok(Request {
             flags,
@@ -236,10 +244,11 @@ impl CrashTestArgs {
     }
 
     fn config(&self) -> Result<Config, Failure> {
+        let outside = Outside::default();
         let (program, seed) = match self.commands()? {
             Some(commands) => (Program::Commands(commands), self.seed.unwrap_or_else(fresh_seed)),
             None => self
-                .server()
+                .server(&outside)
                 .map(|server| (server.settings.seed, server))
                 .map(|(seed, it)| (Program::Server(it.into()), seed))?,
         };
@@ -254,6 +263,7 @@ impl CrashTestArgs {
             time: self.time.or(self.states.is_none().then_some(TIME_DEFAULT)),
             fail_fast: self.fail_fast,
             recovery_timeout: self.recovery_timeout,
+            outside,
         })
     }
 
@@ -299,15 +309,25 @@ impl CrashTestArgs {
         Ok(Some(commands))
     }
 
-    fn server(&self) -> Result<Server, Failure> {
+    /// Resolves the test of a server, and returns it with its settings as text.
+    fn spec(&self) -> Result<(TestSpec, String), Failure> {
         let (adapter, layer) = self.resolve()?;
         let (settings, mut overrides) = (layer.settings(), layer.overrides.clone());
         settings.check().map_err(usage_error)?;
         let spec = TestSpec::new(adapter, layer, settings, &[], Environment::at(self.store.store.clone()))?;
         overrides.node_bin = overrides.node_bin.map(|_| spec.node_bin.clone());
+        let settings_text = spec.options.schedule(&overrides);
+        Ok((spec, settings_text))
+    }
+
+    fn server(&self, outside: &Outside) -> Result<Server, Failure> {
+        let (spec, settings_text) = self.spec()?;
+        let open = || Ok(spec.adapter.open(&spec)?.system);
+        // A night checks the arguments outside the sandbox.
+        let system = if lab::is_inside() { crash_test::confined(outside, open) } else { open() };
         Ok(Server {
-            system: spec.adapter.open(&spec).map_err(set_up_error)?.system,
-            settings_text: spec.options.schedule(&overrides),
+            system: system.map_err(set_up_error)?,
+            settings_text,
             settings: spec.settings,
             options: spec.options,
             operations: self.operations,
@@ -330,7 +350,7 @@ fn stored_settings(dir: &Path) -> Result<Layer, Failure> {
     Ok(Layer { overrides, options })
 }
 
-fn enter_sandbox() -> anyhow::Result<Entry> {
+fn check_machine() -> anyhow::Result<()> {
     let hint = "hint: `ordeal doctor` shows what this machine lacks";
     if !lab::is_inside() {
         let choice = lab::choose(NetChoice::Auto)?;
@@ -343,7 +363,7 @@ fn enter_sandbox() -> anyhow::Result<Entry> {
             anyhow::bail!("crash-test needs FUSE: {reason}\n{hint}");
         }
     }
-    enter(NetChoice::Kernel)
+    Ok(())
 }
 
 fn not_an_image(dir: &Path) -> impl Fn(anyhow::Error) -> Failure {

@@ -81,7 +81,10 @@ impl CrashExport {
         if self.dir.join(COMMANDS).exists() {
             return commands::write(&self.dir, out, included, test.and_then(|mut test| test.findings.pop()));
         }
-        let mut bundle = Bundle::of(&self.dir, Schedule::read(&self.dir.join(SETTINGS))?, included)?;
+        let mut schedule = Schedule::read(&self.dir.join(SETTINGS))?;
+        // The export is tried with a run, which must not change real files either.
+        schedule.options.confined = Some(true);
+        let mut bundle = Bundle::of(&self.dir, schedule, included)?;
         let redactor = bundle.redactor(self.dir.parent().as_slice(), "test");
         let state: Finding = read(&self.dir.join(STATE))?;
         bundle.write(out, SETTINGS, COMMAND, &redactor)?;

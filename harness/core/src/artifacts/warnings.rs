@@ -34,6 +34,8 @@ pub(crate) enum WarningKind {
     NoWrites,
     /// The run had found a violation, and did not wait for the cluster to recover.
     RecoveryCutShort,
+    /// The programs of a crash test tried to change paths outside it.
+    OutsideWrites,
 }
 
 #[derive(Serialize, Deserialize)]

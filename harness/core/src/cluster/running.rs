@@ -373,7 +373,11 @@ impl Cluster {
     pub(super) fn spawn_process(&self, node: NodeId, process: &NodeProcess) -> anyhow::Result<Child> {
         let disk = self.slot(node)?.disk.as_ref().map(Disk::socket).or(self.outer_disk.as_deref());
         let namespace = self.lab.namespace(node);
-        let launch = Launch { namespace: namespace.as_deref(), disk, ..process.launch() };
+        // The paths on a machine with mounts of its own are not those that the harness sees.
+        let has_own_paths =
+            process.machine.as_ref().is_some_and(|it| it.container.is_some() || !it.mounts.is_empty());
+        let reports_writes = self.outer_disk.is_some() && !has_own_paths;
+        let launch = Launch { namespace: namespace.as_deref(), disk, reports_writes, ..process.launch() };
         self.spawner.start(&process.command, Stdio::null(), &launch, self.slot(node)?.clocks.clone())
     }
 

@@ -18,7 +18,7 @@ use super::recover::Recovery;
 use super::shell::{self, DIRS, Exit, Shell, Stage};
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{Disk, DiskModel};
-use crate::lab::machine::create_top_dir;
+use crate::lab::machine::{Confinement, Outside};
 use crate::lab::net::kernel::start_loopback;
 use crate::problem::{Problem, ProblemKind};
 use crate::restart::Recovered;
@@ -64,6 +64,7 @@ pub(super) struct CommandRunner<'a> {
     empty: PathBuf,
     /// The mount point.
     root: PathBuf,
+    confinement: Confinement,
 }
 
 /// The stdout of a run. It is read before each call is recorded, so that lines and calls keep their order.
@@ -122,7 +123,12 @@ impl Commands {
 }
 
 impl<'a> CommandRunner<'a> {
-    pub(super) fn new(commands: &'a Commands, scratch: &Path, interrupt: Interrupt) -> anyhow::Result<Self> {
+    pub(super) fn new(
+        commands: &'a Commands,
+        scratch: &Path,
+        outside: &Outside,
+        interrupt: Interrupt,
+    ) -> anyhow::Result<Self> {
         start_loopback()?;
         let empty = scratch.join("disk");
         DIRS.iter()
@@ -131,19 +137,17 @@ impl<'a> CommandRunner<'a> {
         // An image of version 1 that is still in its test may contain the path that it had there.
         let is_in_old_test = commands.version == 1 && scratch.with_file_name(JOURNAL).is_file();
         let root = if is_in_old_test { empty.canonicalize()? } else { MOUNT_POINT.into() };
-        if !root.exists() {
-            create_top_dir(&root, &empty).with_context(|| format!("create {MOUNT_POINT} in the sandbox"))?;
-        }
-        Ok(CommandRunner { commands, interrupt, scratch: scratch.to_owned(), empty, root })
+        let confinement = Confinement::new(outside).with_mount_point(&root);
+        Ok(CommandRunner { commands, interrupt, scratch: scratch.to_owned(), empty, root, confinement })
     }
 
     /// Returns the disk after the set-up command.
     pub(super) fn install(&self) -> anyhow::Result<Image> {
         let empty = Image::read(&self.empty, self.commands.disk).context("read the empty disk")?;
         let Some(setup) = &self.commands.setup else { return Ok(empty) };
-        let disk = empty.mount(&self.root, false)?;
-        let exit = self.shell(setup, Stage::Setup, &disk).run(|| self.interrupt.is_requested())?;
-        disk.unmount()?;
+        let (disk, exit) = self.on_disk(&empty, |disk| {
+            self.shell(setup, Stage::Setup, disk).run(|| self.interrupt.is_requested())
+        })?;
         match ending(&exit) {
             None => Ok(Image::of(&disk)),
             Some(ending) => Err(failure("--setup", &ending, &exit, &disk)),
@@ -160,24 +164,26 @@ impl<'a> CommandRunner<'a> {
     ) -> anyhow::Result<Recording> {
         let (origin, (pipe, stdout), may_fail) = (Instant::now(), shell::pipe()?, failing.is_some());
         let printed = Arc::new(Mutex::new(Printed { pipe, origin, bytes: Vec::new(), lines: Vec::new() }));
-        let (disk, journal) =
-            (image.mount(&self.root, false)?, JournalWriter::create(&dir.join(JOURNAL), origin)?);
-        let (sink, lines) = (journal.clone(), Arc::clone(&printed));
-        disk.record(Box::new(move |change, call, time| {
-            lines.locked().read();
-            sink.append(change, call, time);
-        }));
-        failing.into_iter().for_each(|failing| failing.arm(&disk, &journal));
-        let exit = with_write_back(&disk, &journal, || {
-            Shell { stdout: Some(stdout), ..self.shell(&self.commands.run, Stage::Run, &disk) }.run(|| {
-                screen.progress(|| format!("recording: {} lines printed", printed.locked().lines.len()));
-                let is_full = printed.locked().read() >= PRINTED_BYTES_MAX || journal.is_full();
-                let is_over = is_full || origin.elapsed() >= RUN_TIME_MAX || self.interrupt.is_requested();
-                // Its processes do not die at the same moment.
-                is_over.then(|| journal.cut_short()).is_some()
-            })
+        let journal = JournalWriter::create(&dir.join(JOURNAL), origin)?;
+        let should_stop = || {
+            screen.progress(|| format!("recording: {} lines printed", printed.locked().lines.len()));
+            let is_full = printed.locked().read() >= PRINTED_BYTES_MAX || journal.is_full();
+            let is_over = is_full || origin.elapsed() >= RUN_TIME_MAX || self.interrupt.is_requested();
+            // Its processes do not die at the same moment.
+            is_over.then(|| journal.cut_short()).is_some()
+        };
+        let (disk, exit) = self.on_disk(image, |disk| {
+            let (sink, lines) = (journal.clone(), Arc::clone(&printed));
+            disk.record(Box::new(move |change, call, time| {
+                lines.locked().read();
+                sink.append(change, call, time);
+            }));
+            if let Some(failing) = failing {
+                failing.arm(disk, &journal);
+            }
+            let shell = Shell { stdout: Some(stdout), ..self.shell(&self.commands.run, Stage::Run, disk) };
+            with_write_back(disk, &journal, || shell.run(should_stop))
         })?;
-        disk.unmount()?;
         fs::write(dir.join("run.log"), &exit.log).context("save the command's output")?;
         if let Some(ending) = ending(&exit).filter(|_| exit.status.is_some() && !may_fail) {
             return Err(failure("--run", &ending, &exit, &disk));
@@ -190,19 +196,20 @@ impl<'a> CommandRunner<'a> {
 
     /// Runs the check on an image. `name` distinguishes its files from those that are still in use.
     pub(super) fn check(&self, image: &Image, restart: Restart<'_>, name: &str) -> anyhow::Result<Recovery> {
-        let (history, since) = (self.scratch.join(format!("{name}.txt")), Instant::now());
+        let history = self.scratch.join(format!("{name}.txt"));
         fs::write(&history, restart.history.printed(restart.time_ns)).context("write the check's input")?;
-        let disk = image.mount(&self.root, false)?;
+        let stdin = Some(File::open(&history)?);
         let stage = if restart.continues { Stage::RecordedCheck } else { Stage::Check };
-        let shell =
-            Shell { stdin: Some(File::open(&history)?), ..self.shell(&self.commands.check, stage, &disk) };
-        let run = || shell.run(|| since.elapsed() >= restart.timeout || self.interrupt.is_requested());
-        let writer = restart.continues.then(|| self.record_check(&disk)).transpose()?;
-        let exit = match &writer {
-            Some(writer) => with_write_back(&disk, writer, run)?,
-            None => run()?,
-        };
-        disk.unmount()?;
+        let writer = restart.continues.then(|| self.create_check_journal()).transpose()?;
+        let (disk, exit) = self.on_disk(image, |disk| {
+            let since = Instant::now();
+            let shell = Shell { stdin, ..self.shell(&self.commands.check, stage, disk) };
+            let run = || shell.run(|| since.elapsed() >= restart.timeout || self.interrupt.is_requested());
+            let Some(writer) = &writer else { return run() };
+            let sink = writer.clone();
+            disk.record(Box::new(move |change, call, time| sink.append(change, call, time)));
+            with_write_back(disk, writer, run)
+        })?;
         let mut journal = writer.map(|writer| writer.finish(image.clone())).transpose()?;
         if let Some(journal) = &mut journal {
             journal.is_temporary = true;
@@ -219,13 +226,25 @@ impl<'a> CommandRunner<'a> {
         Ok(Recovery { outcome, journal, history, log: exit.log, unsupported: disk.unsupported() })
     }
 
-    fn record_check(&self, disk: &Disk) -> anyhow::Result<JournalWriter> {
+    fn create_check_journal(&self) -> anyhow::Result<JournalWriter> {
         static RECORDED: AtomicU64 = AtomicU64::new(0);
         let name = format!("check-{}.journal", RECORDED.fetch_add(1, Ordering::Relaxed));
-        let writer = JournalWriter::create(&self.scratch.join(name), Instant::now())?;
-        let sink = writer.clone();
-        disk.record(Box::new(move |change, call, time| sink.append(change, call, time)));
-        Ok(writer)
+        JournalWriter::create(&self.scratch.join(name), Instant::now())
+    }
+
+    /// Mounts an image for one command, which can change nothing else. Neither can `run`, so it gets its files open.
+    fn on_disk(
+        &self,
+        image: &Image,
+        run: impl FnOnce(&Disk) -> anyhow::Result<Exit> + Send,
+    ) -> anyhow::Result<(Disk, Exit)> {
+        self.confinement.run(|| {
+            let disk = image.mount(&self.root, false)?;
+            self.confinement.watch(&disk)?;
+            let exit = run(&disk)?;
+            disk.unmount()?;
+            Ok((disk, exit))
+        })
     }
 
     fn shell<'b>(&'b self, text: &'b str, stage: Stage, disk: &'b Disk) -> Shell<'b> {

@@ -171,7 +171,8 @@ impl KeptImage {
         summary.acknowledged_writes = history.acknowledged(state.time_ns);
         match recovery.map(|recovery| recovery.outcome).map_err(anyhow::Error::downcast::<limit::Limit>) {
             _ if interrupt.is_requested() => {}
-            Err(error) => summary.note_undecided(limit::KIND, error?.reason, limit::HINT),
+            Err(Ok(limit)) => summary.note_undecided(limit::KIND, limit.reason, limit::HINT),
+            Err(Err(error)) => return Err(super::name_outside(error, &config.outside)),
             Ok(Recovered::Valid) => {}
             Ok(Recovered::Refused) => summary.states.refused = 1,
             Ok(Recovered::Unknown(reason)) => {
@@ -184,6 +185,7 @@ impl KeptImage {
                 summary.findings.push(Finding { minimized: state.minimized, cause: state.cause, ..finding });
             }
         }
+        summary.outside = config.outside.paths();
         summary.conclude(interrupt.is_requested());
         Ok(summary)
     }

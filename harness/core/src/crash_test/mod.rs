@@ -10,6 +10,7 @@
 //!   summary, timeline ─▶ stored ─▶ page ─▶ lanes
 //! ```
 //!
+//! Every program runs in a [`Confinement`], so it changes nothing outside the test.
 //! A restart of a server can be recorded too, and crashed like its first life. So can a check (`second`).
 //! Every image is legal under the disk
 //! model, except those of the optional faults, after which a server may refuse to serve.
@@ -68,6 +69,8 @@ use crate::artifacts::Store;
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{DiskModel, self_test};
+use crate::lab::machine::Confinement;
+pub use crate::lab::machine::Outside;
 use crate::plan::{Options, Settings};
 use crate::restart::Restart;
 use crate::restart::history::HISTORY;
@@ -82,6 +85,9 @@ pub const SETTINGS: &str = "settings";
 /// The directory of a test in which the program runs.
 const SCRATCH: &str = "scratch";
 const INTERRUPTED: &str = "interrupted: stopping the program; interrupt again to exit now";
+const COMMAND_FILES_HINT: &str =
+    "the commands must keep their files in the working directory, $HOME or $TMPDIR";
+const SERVER_FILES_HINT: &str = "the server must keep its files in its working directory, {{ dir }}";
 
 /// Each worker holds its own copy of a server in memory.
 const WORKERS_MAX: usize = 16;
@@ -99,6 +105,8 @@ pub struct Config {
     /// Whether the search also ends at the first finding.
     pub fail_fast: bool,
     pub recovery_timeout: Option<Duration>,
+    /// Collects the paths outside the test that its programs try to change.
+    pub outside: Outside,
 }
 
 /// The program under test.
@@ -197,7 +205,7 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
         // Error messages refer to the logs in the scratch directory.
         Err(error) if summary.findings.is_empty() && !interrupt.is_requested() => {
             mask_secrets();
-            return Err(error);
+            return Err(name_outside(error, &config.outside));
         }
         Err(error) if !interrupt.is_requested() => {
             screen.say(&format!("error: {}", crate::exit::explain(&error)));
@@ -209,12 +217,34 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     }
     mask_secrets();
     summary.classes.tried = summary.classes.seen - summary.classes.untried.len();
+    summary.outside = config.outside.paths();
     summary.conclude(interrupt.is_requested());
     // A full disk must not hide a finding.
     if let Err(error) = stored::save(&mut summary) {
         screen.say(&format!("warning: {error:#}"));
     }
     Ok(summary)
+}
+
+/// Calls `work`, whose programs can change no file. The process must be inside the sandbox.
+pub fn confined<T: Send>(
+    outside: &Outside,
+    work: impl FnOnce() -> anyhow::Result<T> + Send,
+) -> anyhow::Result<T> {
+    Confinement::new(outside).run(work).map_err(|error| name_outside(error, outside))
+}
+
+/// Adds the paths outside the test to an error, since a program may have failed for want of them.
+fn name_outside(error: anyhow::Error, outside: &Outside) -> anyhow::Error {
+    let paths = outside.paths();
+    if paths.is_empty() {
+        return error;
+    }
+    anyhow!(
+        "{}\nhint: a crash test changes no real file and reaches no real socket; it left untouched: {}",
+        crate::exit::explain(&error),
+        summary::listed_up_to(paths.iter(), summary::OUTSIDE_SHOWN)
+    )
 }
 
 /// Reserves the scratch directory of the test in `dir`, unless it is in use.
@@ -242,7 +272,8 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     let first_start = match &runner {
         Runner::Commands(_) => check_both_ends(&runner, &mut recording, config)?,
         Runner::Server(node) => {
-            problem = oracle::violation_while_recording(&node.driver, &dir.join(HISTORY))?.or(problem);
+            let check = || oracle::violation_while_recording(&node.driver, &dir.join(HISTORY));
+            problem = node.confinement.run(check)?.or(problem);
             Duration::from_nanos(recording.booted_ns)
         }
     };
@@ -262,6 +293,11 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
         return Ok(());
     }
     if !is_testable(config, &recording, summary) {
+        return Ok(());
+    }
+    if depends_on_outside(&runner, &recording, config)? {
+        let reason = "the server fails to restart even without a crash, once its files elsewhere are gone";
+        summary.note_undecided("outside-data", reason, SERVER_FILES_HINT);
         return Ok(());
     }
     let search = Search::new(Tester::new(context, &recording, summary, first_start))?;
@@ -289,13 +325,27 @@ fn describe_recording(config: &Config, recording: &Recording, summary: &mut Summ
     summary.timeline =
         Excerpt { recording, is_server, point, time_ns: u64::MAX, lost: BTreeSet::new(), focus: vec![1] }
             .timeline();
-    if !recording.outside.is_empty() {
-        let files = summary::listed(recording.outside.iter().map(|path| path.display().to_string()));
-        let reason = format!("--run wrote to real files, which no crash affects: {files}");
-        let hint = "keep them in the working directory, $HOME or $TMPDIR; --setup can copy them there";
+    let outside = config.outside.lasting_paths();
+    if !outside.is_empty() {
+        let files = summary::listed(outside.iter());
+        let reason = format!("writes outside the simulated disk were not kept, and so not tested: {files}");
+        let hint = if is_server { SERVER_FILES_HINT } else { COMMAND_FILES_HINT };
         summary.note_weakness("outside-writes", reason, hint);
     }
     Ok(())
+}
+
+/// Returns whether a server needs what it wrote outside its disk. No state has that, so each would seem to lose data.
+fn depends_on_outside(runner: &Runner<'_>, recording: &Recording, config: &Config) -> anyhow::Result<bool> {
+    if config.program.server().is_none() || config.outside.lasting_paths().is_empty() {
+        return Ok(false);
+    }
+    let end = recording.journal.entries().len();
+    let timeout = config.recovery_timeout.unwrap_or(TIMEOUT_MAX);
+    let restart =
+        Restart::new(&recording.history, &recording.script, recording.journal.time_ns(end), timeout);
+    let recovery = runner.restart(&recording.journal.image(end)?, restart, "control")?;
+    Ok(matches!(recovery.outcome, Recovered::Invalid(_)))
 }
 
 /// Runs the check before and after the recorded command, and returns the longer time.
@@ -374,14 +424,12 @@ fn is_testable(config: &Config, recording: &Recording, summary: &mut Summary) ->
         if summary.calls > 0 {
             return true;
         }
-        let hint = "the command must keep its files in its working directory, $HOME or $TMPDIR";
-        ("no-calls", "--run changed nothing on the simulated disk", hint)
+        ("no-calls", "--run changed nothing on the simulated disk", COMMAND_FILES_HINT)
     } else if recording.journal.time_ns(usize::MAX) < recording.booted_ns {
         let hint = "create the files in an [[init]] step, or make them smaller";
         ("cut-short", "the first start wrote more than Ordeal records", hint)
     } else if summary.calls == 0 {
-        let hint = "the server must keep its files in its working directory, {{ dir }}";
-        ("no-calls", "the server changed nothing in its data directory", hint)
+        ("no-calls", "the server changed nothing in its data directory", SERVER_FILES_HINT)
     } else if summary.acknowledged_writes == 0 {
         ("nothing-acknowledged", "no write was acknowledged", "try `ordeal system check`")
     } else if recording.script.reads.is_empty() {

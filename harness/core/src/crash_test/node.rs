@@ -12,6 +12,7 @@ use crate::cluster::lifecycle::lifecycle_of;
 use crate::cluster::single::{NODE, SingleNode};
 use crate::lab::disk::Disk;
 use crate::lab::disk::image::Image;
+use crate::lab::machine::{Confinement, Outside};
 use crate::lab::{self, Lab, LabKind};
 use crate::system::System;
 use crate::terminal::interrupt::Interrupt;
@@ -26,6 +27,8 @@ pub(super) struct Node<'a> {
     pub(super) server: &'a Server,
     pub(super) driver: Driver,
     pub(super) interrupt: Interrupt,
+    /// Whatever starts a program of the system must run in it.
+    pub(super) confinement: Confinement,
     lab: Arc<dyn Lab>,
 }
 
@@ -38,8 +41,13 @@ pub(super) struct Life {
 }
 
 impl<'a> Node<'a> {
-    /// Sets up the network. All files go into `dir`.
-    pub(super) fn new(server: &'a Server, dir: &Path, interrupt: Interrupt) -> anyhow::Result<Node<'a>> {
+    /// Sets up the network. All files go into `dir`, which is in the directory of the test.
+    pub(super) fn new(
+        server: &'a Server,
+        dir: &Path,
+        outside: &Outside,
+        interrupt: Interrupt,
+    ) -> anyhow::Result<Node<'a>> {
         let lab = lab::open(LabKind::Kernel, &[NODE]).context("set up the network")?;
         let Server { settings, options, system, .. } = server;
         let entry = registry::find(&options.workload_name(settings), &system.capabilities())?;
@@ -55,7 +63,8 @@ impl<'a> Node<'a> {
             members: lab.members(),
             dir: dir.to_owned(),
         };
-        Ok(Node { server, driver, interrupt, lab })
+        let confinement = Confinement::new(outside).with_own_dir(dir.parent().unwrap_or(dir))?;
+        Ok(Node { server, driver, interrupt, confinement, lab })
     }
 
     pub(super) fn system(&self) -> &dyn System {
@@ -84,6 +93,7 @@ impl<'a> Node<'a> {
         let mut server = self.prepare(ready_timeout.unwrap_or(FIRST_START_TIME_MAX))?;
         let image = self.without_lock_files(image);
         let disk = image.mount(&server.cluster.data_dir(NODE), ready_timeout.is_none())?;
+        self.confinement.watch(&disk)?;
         server.use_disk(&disk);
         if let Some(sink) = journal.clone() {
             disk.record(Box::new(move |change, call, time| sink.append(change, call, time)));

@@ -73,6 +73,9 @@ fn write_page(out: &mut String, summary: &Summary, timelines: &Timelines) -> fmt
     let unsynced =
         "A power loss can take any of these files. That is harmless only if the program can do without them.";
     write_names(out, ("Files that were never synced", unsynced), summary.never_synced.iter())?;
+    let outside =
+        "The programs tried to change these paths or to connect to them. That was discarded or refused.";
+    write_names(out, ("Paths outside the test", outside), summary.outside.iter())?;
     let untried = "The budget ended before a crash at these points.";
     write_names(out, ("Classes that were not tried", untried), summary.classes.untried.iter())?;
     writeln!(out, "<p class=dim>Also as <a href=result.json>JSON</a>.</main></html>")

@@ -1,7 +1,7 @@
 //! Records a life of the server: its first start, the workload with the system's actions, and its shutdown.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -56,8 +56,6 @@ pub(super) struct Recording {
     /// The calls that the disk has refused, although ext4 supports them.
     pub(super) unsupported: BTreeSet<&'static str>,
     pub(super) misses_syncs: bool,
-    /// The files that a command has written outside the disk.
-    pub(super) outside: Vec<PathBuf>,
     /// The output of the server, or the stderr and the ending of the command.
     pub(super) log: String,
 }
@@ -184,7 +182,6 @@ impl Recording {
             names: Arc::new(names),
             unsupported: disk.unsupported(),
             misses_syncs: disk.misses_syncs(),
-            outside: disk.files_written_outside(),
             log,
         }
     }
@@ -211,7 +208,6 @@ impl Recording {
             names: Arc::clone(&self.names),
             unsupported: recovery.unsupported,
             misses_syncs: self.misses_syncs,
-            outside: Vec::new(),
             log: recovery.log,
         }))
     }

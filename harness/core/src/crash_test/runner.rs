@@ -33,9 +33,11 @@ impl<'a> Runner<'a> {
         interrupt: &Interrupt,
     ) -> anyhow::Result<Runner<'a>> {
         Ok(match &config.program {
-            Program::Server(server) => Runner::Server(Node::new(server, scratch, interrupt.clone())?.into()),
+            Program::Server(server) => {
+                Runner::Server(Node::new(server, scratch, &config.outside, interrupt.clone())?.into())
+            }
             Program::Commands(commands) => {
-                Runner::Commands(CommandRunner::new(commands, scratch, interrupt.clone())?)
+                Runner::Commands(CommandRunner::new(commands, scratch, &config.outside, interrupt.clone())?)
             }
         })
     }
@@ -43,7 +45,7 @@ impl<'a> Runner<'a> {
     /// Returns the disk on which the recording begins. All of it is durable.
     pub(super) fn install(&self) -> anyhow::Result<Image> {
         match self {
-            Runner::Server(node) => node.install(),
+            Runner::Server(node) => node.confinement.run(|| node.install()),
             Runner::Commands(commands) => commands.install(),
         }
     }
@@ -57,7 +59,9 @@ impl<'a> Runner<'a> {
         screen: &Screen,
     ) -> anyhow::Result<(Recording, Option<Problem>)> {
         match self {
-            Runner::Server(node) => record::record(node, image, dir, failing, screen),
+            Runner::Server(node) => {
+                node.confinement.run(|| record::record(node, image, dir, failing, screen))
+            }
             Runner::Commands(commands) => Ok((commands.record(image, dir, failing, screen)?, None)),
         }
     }
@@ -70,7 +74,7 @@ impl<'a> Runner<'a> {
         name: &str,
     ) -> anyhow::Result<Recovery> {
         match self {
-            Runner::Server(node) => node.restart(image, restart, name),
+            Runner::Server(node) => node.confinement.run(|| node.restart(image, restart, name)),
             Runner::Commands(commands) => commands.check(image, restart, name),
         }
     }

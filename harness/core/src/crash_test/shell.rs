@@ -103,7 +103,7 @@ impl Shell<'_> {
         UNSET_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
         let launch = Launch {
             disk: Some(disk.socket()),
-            reports_writes: self.stage == Stage::Run,
+            reports_writes: true,
             first_pid: Some(self.stage.first_pid()),
             ..Launch::default()
         };

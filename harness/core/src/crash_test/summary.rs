@@ -28,6 +28,7 @@ const REFUSED_DIVISOR: u64 = 4;
 /// The `system` of a test that has no server.
 const COMMANDS_SYSTEM: &str = "commands";
 const NAMES_SHOWN: usize = 5;
+pub(super) const OUTSIDE_SHOWN: usize = 12;
 const COMMAND_CHARS_MAX: usize = 100;
 
 /// The result of a crash test.
@@ -52,6 +53,9 @@ pub struct Summary {
     /// The files that the program has written and left, but never synced.
     #[serde(default)]
     pub(super) never_synced: Vec<String>,
+    /// The paths outside the test that its programs tried to change or to connect to, without effect.
+    #[serde(default)]
+    pub(super) outside: Vec<String>,
     /// Why the test shows little.
     pub(super) weak: Vec<Weakness>,
     pub(super) dir: PathBuf,
@@ -109,6 +113,7 @@ impl Summary {
             exhausted: false,
             findings: Vec::new(),
             never_synced: Vec::new(),
+            outside: Vec::new(),
             weak: Vec::new(),
             dir,
             is_recheck: false,
@@ -285,8 +290,12 @@ impl Summary {
 
 /// Lists the first few names in one line, and counts the rest.
 pub(super) fn listed(names: impl ExactSizeIterator<Item = impl AsRef<str>>) -> String {
-    let more = names.len().saturating_sub(NAMES_SHOWN);
-    let shown = Vec::from_iter(names.take(NAMES_SHOWN).map(|name| printable(name.as_ref()))).join(", ");
+    listed_up_to(names, NAMES_SHOWN)
+}
+
+pub(super) fn listed_up_to(names: impl ExactSizeIterator<Item = impl AsRef<str>>, count: usize) -> String {
+    let more = names.len().saturating_sub(count);
+    let shown = Vec::from_iter(names.take(count).map(|name| printable(name.as_ref()))).join(", ");
     if more == 0 { shown } else { format!("{shown} and {more} more") }
 }
 
@@ -296,6 +305,12 @@ impl fmt::Display for Summary {
         let mut facts = self.facts();
         if self.findings.is_empty() && !self.never_synced.is_empty() {
             facts.push(("unsynced", listed(self.never_synced.iter())));
+        }
+        if !self.outside.is_empty() {
+            facts.push((
+                "outside",
+                format!("left untouched: {}", listed_up_to(self.outside.iter(), OUTSIDE_SHOWN)),
+            ));
         }
         if !self.is_recheck {
             facts.push(("files", self.dir.display().to_string()));

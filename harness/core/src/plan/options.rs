@@ -137,6 +137,10 @@ settings! {
         /// How long the audit restarts crash states [default: a tenth of the run, at most 2m]
         #[arg(long, value_name = "TIME", value_parser = super::span, help_heading = "Checking")]
         audit_time: Option<Duration> = Option::or => "audit-time" millis;
+        /// Keep all programs from changing files outside the run, as a crash test does. Its schedule has this setting
+        #[arg(long, value_name = "BOOL", hide = true)]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        confined: Option<bool> = Option::or => "confined" if_true;
         /// Prefer the crash points and events that earlier runs with this file have not tried, and add to it
         #[arg(long, value_name = "FILE")]
         memory: Option<PathBuf> = Option::or;

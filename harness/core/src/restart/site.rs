@@ -19,6 +19,7 @@ use crate::cluster::ClusterConfig;
 use crate::cluster::copy::ClusterCopy;
 use crate::lab::clocks::Speed;
 use crate::lab::disk::image::Image;
+use crate::lab::machine::{Confinement, Outside};
 use crate::lab::{self, Lab, LabKind};
 use crate::node_id::NodeId;
 use crate::op::Op;
@@ -49,6 +50,8 @@ pub(crate) struct Remains {
     pub(crate) start_time: Duration,
     /// How long a part of the nodes gets to take a write, and how long all of them get.
     pub(crate) timeouts: (Duration, Duration),
+    /// Present if the programs are confined.
+    pub(crate) outside: Option<Outside>,
 }
 
 /// The cluster that is copied.
@@ -62,6 +65,8 @@ pub(crate) struct Original<'a> {
 pub(crate) struct Site<'a> {
     original: &'a Original<'a>,
     lab: Arc<dyn Lab>,
+    /// Keeps what one copy writes elsewhere from the next.
+    confinement: Option<Confinement>,
 }
 
 impl<'a> Original<'a> {
@@ -92,7 +97,10 @@ impl<'a> Original<'a> {
         lab::apart(LabKind::Kernel, || {
             hide_behind(&config.dir, dir)?;
             let lab = lab::open(LabKind::Kernel, &[&config.nodes[..], &config.spares].concat())?;
-            work(&Site { original: self, lab })
+            let run_dir = config.dir.parent().unwrap_or(&config.dir);
+            let confinement =
+                self.remains.outside.as_ref().map(|it| Confinement::new(it).with_own_dir(run_dir));
+            work(&Site { original: self, lab, confinement: confinement.transpose()? })
         })
     }
 }
@@ -111,6 +119,10 @@ impl ClusterState {
 impl Site<'_> {
     /// Restarts the cluster, and reads a sample of its keys.
     pub(crate) fn restart(&self, state: &ClusterState) -> anyhow::Result<Recovered> {
+        self.trial(|| self.restart_and_read(state))
+    }
+
+    fn restart_and_read(&self, state: &ClusterState) -> anyhow::Result<Recovered> {
         let Original { remains, history, give_up } = self.original;
         let Remains { driver, config, start_time, timeouts, .. } = remains;
         let sample = history.as_ref().and_then(|history| history.sample(state.time_ns, state.key.as_deref()));
@@ -152,13 +164,22 @@ impl Site<'_> {
     /// Starts one node without its peers, and returns whether it stays up for as long again as its start took. That is
     /// far cheaper than a restart, but proves nothing, since a node may need its peers.
     pub(crate) fn starts_alone(&self, node: NodeId, image: Image) -> anyhow::Result<bool> {
-        let copy = self.mount(&[(node, image)])?;
-        let since = Instant::now();
-        if copy.start(&[node]).is_err() {
-            return Ok(false);
+        self.trial(|| {
+            let copy = self.mount(&[(node, image)])?;
+            let since = Instant::now();
+            if copy.start(&[node]).is_err() {
+                return Ok(false);
+            }
+            std::thread::sleep(since.elapsed().min(self.original.remains.start_time));
+            Ok(copy.crash().is_none())
+        })
+    }
+
+    fn trial<T: Send>(&self, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
+        match &self.confinement {
+            Some(confinement) => confinement.run(work),
+            None => work(),
         }
-        std::thread::sleep(since.elapsed().min(self.original.remains.start_time));
-        Ok(copy.crash().is_none())
     }
 
     fn mount(&self, images: &[(NodeId, Image)]) -> anyhow::Result<ClusterCopy> {

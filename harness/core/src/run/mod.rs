@@ -6,13 +6,14 @@
 //! checks what the nodes report. `recovery` checks that they work again after the faults, and `audit` that their
 //! data is durable. `end_state` warns of what is still wrong then. `assertions` collects their own checks, and `commands`
 //! stands in for clients. `observation` stores what they did, `states` counts their rare states, and `record` stores the
-//! schedule.
+//! schedule. `confined` keeps the crash test of a cluster from changing other files.
 
 pub(crate) mod amend;
 mod assertions;
 mod audit;
 mod capabilities;
 pub(crate) mod commands;
+mod confined;
 mod end_state;
 mod fault_table;
 pub(crate) mod jobs;
@@ -41,6 +42,7 @@ use anyhow::Context;
 use ordeal_history::Budget;
 
 use crate::artifacts::{Coverage, Requirement, SpeedRecord, Summary};
+use crate::lab::machine::Outside;
 use crate::lab::{Choice, NetChoice};
 use crate::latch::Latch;
 use crate::plan::entry::kinds_of;
@@ -59,6 +61,7 @@ use crate::workload::registry::{self, Entry};
 pub use crate::terminal::{interrupt, progress};
 pub use capabilities::capabilities;
 
+use confined::confine;
 use interrupt::Interrupt;
 use monitor::Monitor;
 use progress::Screen;
@@ -130,6 +133,8 @@ struct Run<'a> {
     waiting_for: Mutex<Option<String>>,
     /// Whether no background action may begin.
     suspends_actions: AtomicBool,
+    /// Present if its programs are confined.
+    outside: Option<Outside>,
 }
 
 /// Executes a run of any system in this process, on the given network backend.
@@ -143,7 +148,8 @@ pub fn execute_in(config: &RunConfig, choice: Choice, system: Arc<dyn System>) -
 pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
     let TestSpec { settings, options, environment, .. } = spec;
     let Checks { budget, require_ops, require, .. } = &spec.checks;
-    let Target { system, transport } = spec.adapter.open(spec)?;
+    let outside = (options.confined == Some(true)).then(Outside::default);
+    let Target { system, transport } = confine(outside.as_ref(), None, || spec.adapter.open(spec))?;
     check_changes(settings, system.as_ref())?;
     let capabilities = system.capabilities();
     nemesis::episodes::validate(&spec.entries, settings, spec.kinds, &capabilities)?;
@@ -193,6 +199,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         recovery: Mutex::default(),
         waiting_for: Mutex::default(),
         suspends_actions: AtomicBool::new(false),
+        outside,
     };
     run.write_planned()?;
     let mut facts = RunFacts {
@@ -201,7 +208,11 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         require_ops: *require_ops,
         ..RunFacts::default()
     };
-    run.session.report_error(run.perform(&mut facts.course));
+    let (outside, dir) = (run.outside.as_ref(), Some(run.session.dir.path()));
+    run.session.report_error(confine(outside, dir, || run.perform(&mut facts.course)));
+    if let Some(warning) = outside.and_then(confined::warning) {
+        run.session.warn(warning);
+    }
     run.session.report_error(run.write_executed().map_err(Into::into));
     run.session.report_error(run.count_states());
     let expected = Expected {
@@ -216,7 +227,8 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     for fault in &*run.session.events.verified.locked() {
         *run.coverage.locked().faults.entry(fault.kind.name.to_owned()).or_default() += 1;
     }
-    let summary = run.session.conclude(facts, Some((run.coverage.locked().clone(), expected)), budget)?;
+    let coverage = Some((run.coverage.locked().clone(), expected));
+    let summary = confine(outside, dir, || run.session.conclude(facts, coverage, budget))?;
     screen.clear();
     Ok(summary)
 }

@@ -1,15 +1,15 @@
 //! The way of a call to the state of a disk: past its watcher, and past slow or held syncs.
 
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
 
 use super::call::{Change, Side};
-use super::outside::Outside;
+use super::outside::Notes;
 use super::page_cache::PageCache;
 use super::state::State;
 use super::write_back::WriteBack;
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) struct Device {
     pub(super) dir: PathBuf,
     pub(super) state: Mutex<State>,
-    pub(super) outside: Mutex<Outside>,
+    pub(super) outside: OnceLock<Notes>,
     pub(super) page_cache: PageCache,
     /// Whether a connection to the kernel is being served.
     pub(super) is_served: AtomicBool,
@@ -49,7 +49,7 @@ impl Device {
         Device {
             dir,
             state: state.into(),
-            outside: Mutex::default(),
+            outside: OnceLock::new(),
             page_cache: PageCache::default(),
             is_served: false.into(),
             write_back: Mutex::default(),

@@ -43,8 +43,8 @@ pub(crate) fn attach(name: &OsStr, reports_writes: bool) -> anyhow::Result<()> {
 
 impl Handler for Device {
     fn handle(&self, listener: &Arc<Listener>, call: Notification) {
-        if self.note_path(&call) {
-            return listener.answer(&call, Answer::Continue);
+        if let Some(answer) = self.note_attempt(&call) {
+            return listener.answer(&call, answer);
         }
         let descriptor = (call.number != libc::SYS_sync).then_some(call.arguments[0]);
         let unsupported = |name| {

@@ -54,6 +54,7 @@ pub use device::is_being_killed;
 pub use inode::Time;
 pub(crate) use mount::SOURCE;
 pub use mount::{Disk, refused};
+pub(crate) use outside::{Attempts, Intent};
 #[doc(hidden)]
 pub use state::Failure;
 #[doc(hidden)]

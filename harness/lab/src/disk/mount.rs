@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -16,6 +16,7 @@ use nix::mount::umount;
 use super::call::Watcher;
 use super::device::Device;
 use super::marks::{Marks, Tracker};
+use super::outside::{Attempts, Notes};
 use super::serve::FuseDisk;
 use super::state::{Selector, Sink, State};
 use super::tree::Tree;
@@ -238,10 +239,11 @@ impl Disk {
         self.device.state.locked().misses_syncs
     }
 
-    /// Returns the files elsewhere that have been written by a program which was launched to report its writes.
-    #[doc(hidden)]
-    pub fn files_written_outside(&self) -> Vec<PathBuf> {
-        self.device.outside.locked().written_files()
+    /// Notes what the programs that are launched to report their writes try to change elsewhere.
+    pub(crate) fn note_attempts_in(&self, attempts: Arc<Attempts>) -> io::Result<()> {
+        let notes = Notes::new(&self.device.dir, attempts)?;
+        self.device.outside.get_or_init(|| notes);
+        Ok(())
     }
 
     /// Fails the first call that `selects` accepts. It sees the changes of a disk that is being recorded.

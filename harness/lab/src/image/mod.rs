@@ -57,13 +57,16 @@ impl Image {
     }
 }
 
+/// Returns the directory of the cache, which need not exist.
+pub(crate) fn cache_dir() -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    Some(variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?.join("ordeal"))
+}
+
 impl Cache {
     fn open() -> anyhow::Result<Cache> {
-        let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
-        let base = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-        Cache::at(std::path::absolute(
-            base.context("no cache directory\nhint: set XDG_CACHE_HOME")?.join("ordeal"),
-        )?)
+        let dir = cache_dir().context("no cache directory\nhint: set XDG_CACHE_HOME")?;
+        Cache::at(std::path::absolute(dir)?)
     }
 
     fn at(dir: PathBuf) -> anyhow::Result<Cache> {

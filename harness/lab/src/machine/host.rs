@@ -30,15 +30,6 @@ pub fn publish_names(lines: &str, file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates a directory at the top of the sandbox's root, which the host does not see. `spare` is an existing directory.
-pub fn create_top_dir(dir: &Path, spare: &Path) -> anyhow::Result<()> {
-    ensure!(is_inside(), "the root can only be replaced inside the harness's sandbox");
-    let current = std::env::current_dir()?;
-    make_writable(Path::new("/"), spare)?;
-    std::env::set_current_dir(current)?;
-    Ok(fs::create_dir(dir)?)
-}
-
 /// Moves this process into the machine.
 pub(crate) fn enter(machine: &Machine) -> anyhow::Result<()> {
     isolate(machine)?;

@@ -2,10 +2,11 @@
 //!
 //! A program of the host keeps the host's files, and gains only its data directory (`host`). A program of an image runs
 //! in a `container`, on the node's [`Root`], as a `user` of that image. Both happen in `lab-exec`, with the help of
-//! `mounts`.
+//! `mounts`. A `confinement` keeps all processes of a test from changing the host's files.
 //!
 //! A power loss has to unmount a disk everywhere, so no mount namespace may keep the disk of another node.
 
+mod confinement;
 pub(crate) mod container;
 mod foreground;
 pub(crate) mod host;
@@ -20,8 +21,10 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+pub use confinement::{Confinement, Outside};
 pub use container::is_running;
-pub use host::{create_top_dir, publish_names};
+pub use host::publish_names;
+pub(crate) use mounts::protect_kernel_settings;
 pub use mounts::resolve_within;
 pub use root::Root;
 pub use sdk::{OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE};

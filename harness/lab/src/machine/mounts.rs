@@ -14,6 +14,7 @@ use anyhow::Context;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::statvfs::{FsFlags, statvfs};
+use nix::unistd::{AccessFlags, access};
 use rustix::fs::CWD;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
@@ -28,6 +29,12 @@ pub(super) struct Tree {
     source: Option<(OwnedFd, bool)>,
     target: PathBuf,
     is_read_only: bool,
+}
+
+/// A line of the table of mounts.
+pub(super) struct MountEntry {
+    pub(super) point: PathBuf,
+    is_simulated_disk: bool,
 }
 
 impl Tree {
@@ -83,17 +90,24 @@ pub(super) fn isolate(machine: &Machine) -> anyhow::Result<()> {
     let own = machine.disk.parent().unwrap_or(&machine.disk).canonicalize()?;
     let sources =
         Vec::from_iter(machine.mounts.iter().filter_map(|it| it.source.as_ref()?.canonicalize().ok()));
-    let (table, kind) = (fs::read("/proc/self/mountinfo")?, format!(" - fuse {SOURCE} "));
-    for line in
-        table.split(|byte| *byte == b'\n').filter(|line| String::from_utf8_lossy(line).contains(&kind))
-    {
-        let path = unescape(line.split(|byte| *byte == b' ').nth(4).unwrap_or_default());
-        if !path.starts_with(&own) && !sources.iter().any(|source| source.starts_with(&path)) {
+    for MountEntry { point: path, is_simulated_disk } in mount_table()? {
+        let is_used = path.starts_with(&own) || sources.iter().any(|source| source.starts_with(&path));
+        if is_simulated_disk && !is_used {
             // A mount that another one hides cannot be reached. It belongs to a cluster that has stopped.
             let _ = umount2(&path, MntFlags::MNT_DETACH);
         }
     }
     Ok(())
+}
+
+/// Returns the mounts that this thread sees.
+pub(super) fn mount_table() -> io::Result<Vec<MountEntry>> {
+    let (table, disk) = (fs::read("/proc/thread-self/mountinfo")?, format!(" - fuse {SOURCE} "));
+    let entry = |line: &[u8]| {
+        let point = unescape(line.split(|byte| *byte == b' ').nth(4)?);
+        Some(MountEntry { point, is_simulated_disk: String::from_utf8_lossy(line).contains(&disk) })
+    };
+    Ok(table.split(|byte| *byte == b'\n').filter_map(entry).collect())
 }
 
 /// Makes the mount at `dir` the root, and detaches the old one.
@@ -102,6 +116,17 @@ pub(super) fn change_root(dir: &Path) -> anyhow::Result<()> {
     nix::unistd::pivot_root(".", ".").context("change the root")?;
     umount2(".", MntFlags::MNT_DETACH).context("detach the old root")?;
     Ok(std::env::set_current_dir("/")?)
+}
+
+/// Makes `/proc/sys` read-only, except for the settings of the network, which is the sandbox's own.
+pub(crate) fn protect_kernel_settings() -> anyhow::Result<()> {
+    // Only the host's root can change them, and a covered part would keep a nested sandbox from mounting `/proc`.
+    if access("/proc/sys/kernel/core_pattern", AccessFlags::W_OK).is_err() {
+        return Ok(());
+    }
+    let network = Tree::of("/proc/sys/net", "/proc/sys/net")?;
+    Tree::of("/proc/sys", "/proc/sys")?.read_only().attach()?;
+    network.attach()
 }
 
 /// Mounts a new file system of this kind.
@@ -132,7 +157,7 @@ pub fn resolve_within(root: &Path, path: &Path) -> io::Result<PathBuf> {
 }
 
 /// In a user namespace, a remount must repeat the flags that the host has set.
-fn make_read_only(path: &Path) -> io::Result<()> {
+pub(super) fn make_read_only(path: &Path) -> io::Result<()> {
     let kept = [
         (FsFlags::ST_NOSUID, MsFlags::MS_NOSUID),
         (FsFlags::ST_NODEV, MsFlags::MS_NODEV),

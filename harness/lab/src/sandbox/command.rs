@@ -108,7 +108,7 @@ pub struct Launch<'a> {
     pub outlives_thread: bool,
     /// The socket of the simulated disk that receives the program's calls of `sync` and `syncfs`.
     pub disk: Option<&'a str>,
-    /// Whether that disk also learns which files the program opens for writing.
+    /// Whether that disk also learns what the program tries to change elsewhere.
     pub reports_writes: bool,
     /// The program's pid in a namespace that ends with it, if it gets one.
     pub first_pid: Option<u32>,

@@ -46,6 +46,7 @@ pub(crate) fn init(first_pid: u32, words: &[OsString]) -> anyhow::Result<u8> {
     let _ = mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>);
     // Not every kernel has the setting.
     let _ = std::fs::write("/proc/sys/kernel/ns_last_pid", first_pid.saturating_sub(1).to_string());
+    crate::machine::protect_kernel_settings()?;
     forwarder.wait(&spawn(words)?, Reap::All)
 }
 

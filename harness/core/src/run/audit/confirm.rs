@@ -72,6 +72,7 @@ impl Run<'_> {
             speed: self.spec.options.speed(),
             start_time: cluster.start_time,
             timeouts,
+            outside: self.outside.clone(),
         })
     }
 
