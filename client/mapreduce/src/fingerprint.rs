@@ -37,7 +37,7 @@ pub(crate) struct Fingerprint {
 /// What a command and its scripts mention.
 pub(crate) struct Dependencies {
     pub files: Vec<Dependency>,
-    /// Every word that could name a variable.
+    /// Every word that could read a variable.
     pub variables: BTreeSet<String>,
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn dependencies(command: &OsStr, dir: &Path, environment: &Environmen
     let (mut found, mut seen, mut written) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     let mut variables = BTreeSet::new();
     while let Some((text, script_dir)) = texts.pop_front() {
-        let mentioned = BTreeSet::from_iter(text.split(|it| !is_in_variable_name(it)).map(str::to_owned));
+        let mentioned = variable_names(&text);
         let (text, is_command) = (expand_variables(&text, dir, environment), script_dir.is_none());
         let mut names = names(&text);
         written.extend(written_names(&text).map(|name| dir.join(name)));
@@ -201,6 +201,12 @@ fn expand_variables(text: &str, dir: &Path, environment: &Environment) -> String
         expanded += rest.strip_prefix('}').unwrap_or(rest);
     }
     expanded
+}
+
+/// The words that could read a variable. An assignment such as `LC_ALL=C` does not.
+fn variable_names(text: &str) -> BTreeSet<String> {
+    let words = text.split_inclusive(|it| !is_in_variable_name(it)).filter(|word| !word.ends_with('='));
+    words.map(|word| word.trim_end_matches(|it| !is_in_variable_name(it)).to_owned()).collect()
 }
 
 fn is_in_variable_name(letter: char) -> bool {

@@ -74,6 +74,9 @@ pub(crate) struct Job {
     pub spec: Spec,
     #[serde(default)]
     fingerprints: Vec<Fingerprint>,
+    /// The submitter's stdout and stderr, which are no input even if a script happens to contain their names.
+    #[serde(default)]
+    logs: Vec<OsString>,
 }
 
 /// The canonical path of a job's output directory, which also names the job in the store.
@@ -130,7 +133,8 @@ impl Job {
                  hint: raise --split-size, or concatenate small files"
             )));
         };
-        let job = Job { format: FORMAT, id: random(), maps, spec, fingerprints: Vec::new() };
+        let job =
+            Job { format: FORMAT, id: random(), maps, spec, fingerprints: Vec::new(), logs: own_logs() };
         job.streaming()?;
         Ok(job)
     }
@@ -289,8 +293,12 @@ impl Output {
         }
         let mut files = found.into_iter().flat_map(|(_, found)| found.files);
         let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
+        let logs = [job.logs.clone(), own_logs()].concat();
+        let is_log = |path: &Path| path.canonicalize().is_ok_and(|path| logs.contains(&path.into()));
         let is_new = |path: &Path| {
-            job.fingerprints.iter().all(|file| Path::new(&file.path) != path) && File::open(path).is_ok()
+            job.fingerprints.iter().all(|file| Path::new(&file.path) != path)
+                && File::open(path).is_ok()
+                && !is_log(path)
         };
         let edited =
             job.fingerprints.iter().find(|file| !file.is_current()).map(|file| PathBuf::from(&file.path));
@@ -348,6 +356,11 @@ pub(crate) fn decode<T: DeserializeOwned>(subject: &'static str, bytes: &[u8]) -
 /// Makes a directory's entries durable.
 pub(crate) fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
+}
+
+/// Returns the files to which this process prints.
+fn own_logs() -> Vec<OsString> {
+    ["/dev/stdout", "/dev/stderr"].iter().flat_map(fs::canonicalize).map(OsString::from).collect()
 }
 
 /// Renames atomically, and fails if `to` exists.

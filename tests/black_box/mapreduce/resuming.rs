@@ -48,13 +48,14 @@ fn every_task_gets_the_variables_that_the_job_was_submitted_with() {
     // It reads variables without spelling their names.
     let script = format!(
         "read line; [ $line = a ] || [ -e go ] || {} | cat; [ -s extra.sh ] && . ./extra.sh\n\
-         echo $line $NAMED $(env | grep ^HID | sort)",
+         echo $line $NAMED $(env | grep ^HID | LC_ALL=C sort)",
         sandbox.endless()
     );
     fs::write(sandbox.path("map.sh"), script).unwrap();
     let job = || sandbox.job("sh map.sh", "cat", "--workers=1");
-    let first =
-        job().envs([("NAMED", "old"), ("HIDDEN", "old"), ("TOKEN", "s3cret")]).stderr(Stdio::null()).spawn();
+    // A word of the script names the job's own log.
+    let log = File::create(sandbox.path("line")).unwrap();
+    let first = job().envs([("NAMED", "old"), ("HIDDEN", "old"), ("TOKEN", "s3cret")]).stderr(log).spawn();
     let first = ChildGuard(first.unwrap());
     wait_until("the second map blocks", || !processes_of(&sandbox.path("endless")).is_empty());
     drop(first);
@@ -68,7 +69,7 @@ fn every_task_gets_the_variables_that_the_job_was_submitted_with() {
     fs::write(sandbox.path("extra.sh"), "NAMED=new").unwrap();
     execute(&mut job()).exits(2).reports_error("extra.sh has changed");
     fs::remove_file(sandbox.path("extra.sh")).unwrap();
-    execute(job().envs([("HIDDEN", "new"), ("HIDDEN_TOO", "new"), ("SHLVL", "9")]))
+    execute(job().envs([("HIDDEN", "new"), ("HIDDEN_TOO", "new"), ("LC_ALL", "POSIX")]))
         .exits(0)
         .stderr_has("resuming");
     assert_eq!(sandbox.take_output(), [b"a old HIDDEN=old\t\nb old HIDDEN=old\t\n"]);
