@@ -266,10 +266,10 @@ mod tests {
     fn the_filters_change_no_result() {
         for template in [
             "{% for a in nodes %}{% for b in nodes %}{% for c in nodes %}{{ c }}{% endfor %}{% endfor %}{% endfor %}",
-            " {%- for n in [1, 2]-%} {{ loop.index }}{% if loop.last %}.{% else %},{% endif %} {%- endfor -%} é",
-            r#"{% for k, v in {a: "%}", b: "\" as "} %}{{ k }}{{ v }}{% endfor %}"#,
+            " {%- for n in [\"a\", \"b\"]-%} {{ loop.index }}{% if loop.last %}.{% else %},{% endif %} {%- endfor -%} é",
+            r#"{% for k, v in {"a": "%}", "b": "\" as "} %}{{ k }}{{ v }}{% endfor %}"#,
             r#"{% with nodes.0 | add: 1 as two %}{{ two }}{% endwith %}{% with"as"as x%}{{ x }}{% endwith %}"#,
-            r#"{{ "{% for a in nodes %}" }}{# {% for #}{"json": {{ "{% endfor %}" }} }"#,
+            r#"{{ "{% for a in nodes %}" }}{# "a note #}{"json": {{ "{% endfor %}" }} }"#,
         ] {
             let (plain, variables) = (engine(), variables());
             let expected =
@@ -284,7 +284,7 @@ mod tests {
             |start: &str, body: &str, end: &str, depth| start.repeat(depth) + body + &end.repeat(depth);
         for (template, limit) in [
             (nest("{% for a in nodes %}", "text", "{% endfor %}", 22), Limit::Template),
-            (nest("{%-for a in [1, 2]-%}", "", "{%-endfor-%}", 60), Limit::Template),
+            (nest("{%-for a in [true, false]-%}", "", "{%-endfor-%}", 60), Limit::Template),
             (nest("{% with [nodes, nodes] as nodes %}", "", "{% endwith %}", 60), Limit::Template),
             ("{{ big }}".repeat(17), Limit::Template),
             (nest("{% if nodes %}", "", "{% endif %}", 20_000), Limit::Nesting),
