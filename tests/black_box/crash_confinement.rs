@@ -188,6 +188,17 @@ fn the_export_of_a_servers_finding_changes_no_real_file() {
 }
 
 #[test]
+fn masking_a_secret_that_a_server_prints_is_no_outside_write() {
+    let Some(example) = server_that("print(os.environ['API_TOKEN'], flush=True)") else { return };
+    let state = Real::new("/tmp");
+    let mut command = Command::new(ORDEAL);
+    command.args(SERVER.split(' ')).arg("--json").current_dir(&example.0).env_remove("ORDEAL_STORE");
+    command.env("API_TOKEN", "Sv4-planted-token").env("XDG_STATE_HOME", state.path(""));
+    assert_eq!(result(execute(&mut command), 0)["outside"], serde_json::json!([]));
+    assert!(state.path("ordeal/secrets/key").is_file());
+}
+
+#[test]
 fn a_server_with_its_data_elsewhere_is_not_blamed_for_losing_it() {
     let Some(example) = server_that("open('pid', 'w'); os.chdir(os.path.dirname(__file__))") else { return };
     let result = example.json(SERVER, 11);

@@ -3,16 +3,19 @@
 //! It is a directory with a random `key`, and one file for each value, named by the value's id. An id is a keyed hash,
 //! so that all processes of one user agree on it without a lock, and nobody else can test a guess against it.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
-use std::sync::{LazyLock, Once};
+use std::path::{Path, PathBuf};
+use std::sync::{LazyLock, Mutex, Once};
 
 use ring::hmac;
 use ring::rand::{SystemRandom, generate};
 
 use super::placeholder::ID_DIGITS;
+use crate::lab::machine::unconfined;
+use crate::threads::Lock;
 
 const KEY_FILE: &str = "key";
 const KEY_BYTES: usize = 32;
@@ -20,7 +23,7 @@ const KEY_BYTES: usize = 32;
 static KEY: LazyLock<hmac::Key> = LazyLock::new(|| {
     let fresh: [u8; KEY_BYTES] = generate(&SystemRandom::new()).expect("Linux has random numbers").expose();
     // Without a vault, the ids last as long as the process.
-    let stored = create(KEY_FILE, &fresh).and_then(|()| fs::read(dir()?.join(KEY_FILE)));
+    let stored = create(KEY_FILE, &fresh).ok().and_then(|()| read(KEY_FILE));
     hmac::Key::new(hmac::HMAC_SHA256, stored.as_deref().unwrap_or(&fresh))
 });
 
@@ -33,7 +36,12 @@ pub(super) fn id(value: &[u8]) -> String {
 /// Stores a value. A failure does not stop the run, whose secrets can still be supplied by name.
 pub(super) fn keep(id: &str, value: &[u8]) {
     static WARNING: Once = Once::new();
-    if let Err(error) = create(id, value) {
+    // A log may repeat a secret on every line.
+    static TRIED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut tried = TRIED.locked();
+    if tried.insert(id.to_owned())
+        && let Err(error) = create(id, value)
+    {
         WARNING.call_once(|| {
             // A closed pipe is not an error.
             let _ = writeln!(
@@ -45,8 +53,8 @@ pub(super) fn keep(id: &str, value: &[u8]) {
     }
 }
 
-pub(super) fn read(id: &str) -> Option<Vec<u8>> {
-    fs::read(dir().ok()?.join(id)).ok()
+pub(super) fn read(name: &str) -> Option<Vec<u8>> {
+    unconfined(|| Ok(fs::read(dir()?.join(name))?)).ok()
 }
 
 fn dir() -> io::Result<PathBuf> {
@@ -55,15 +63,18 @@ fn dir() -> io::Result<PathBuf> {
     Ok(state.ok_or_else(|| io::Error::other("there is no home directory"))?.join("ordeal/secrets"))
 }
 
-/// Creates a file atomically, unless it exists.
-fn create(name: &str, bytes: &[u8]) -> io::Result<()> {
-    let dir = dir()?;
+/// Creates a file atomically, unless it exists. A secret may first be met during a trial of a crash test.
+fn create(name: &str, bytes: &[u8]) -> anyhow::Result<()> {
+    unconfined(|| Ok(create_in(&dir()?, name, bytes)?))
+}
+
+fn create_in(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let path = dir.join(name);
     if path.exists() {
         return Ok(());
     }
-    DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-    let mut file = tempfile::NamedTempFile::new_in(&dir)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let mut file = tempfile::NamedTempFile::new_in(dir)?;
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
     match file.persist_noclobber(path) {

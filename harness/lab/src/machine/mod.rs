@@ -21,7 +21,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-pub use confinement::{Confinement, Outside};
+pub use confinement::{Confinement, Outside, unconfined};
 pub use container::is_running;
 pub use host::publish_names;
 pub(crate) use mounts::protect_kernel_settings;

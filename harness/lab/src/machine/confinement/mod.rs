@@ -20,6 +20,7 @@ use anyhow::{anyhow, ensure};
 
 use self::changes::Change;
 use self::view::View;
+pub use self::view::unconfined;
 use super::Mount;
 use crate::disk::{Attempts, Disk, Intent};
 use crate::is_inside;

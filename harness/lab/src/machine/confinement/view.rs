@@ -27,6 +27,9 @@ use crate::machine::mounts::{
 };
 use crate::threads::concurrently;
 
+/// The mount namespaces of the main thread, which is never in a view, and of the calling thread.
+const MAIN_NAMESPACE: &str = "/proc/self/ns/mnt";
+const OWN_NAMESPACE: &str = "/proc/thread-self/ns/mnt";
 /// The mount point of the file system in memory while the view is built. Nothing below it is needed meanwhile.
 const STAGE: &str = "/proc/sys";
 /// The room for changes. Opening a file for writing copies all of it.
@@ -59,7 +62,7 @@ impl View {
     pub(super) fn build(own: &[Mount]) -> anyhow::Result<View> {
         on_new_thread(|| {
             let own = own.iter().map(Tree::take).collect::<anyhow::Result<Vec<_>>>()?;
-            join(&File::open("/proc/self/ns/mnt")?)?;
+            join(&File::open(MAIN_NAMESPACE)?)?;
             unshare(CloneFlags::CLONE_NEWNS).context("create a mount namespace")?;
             let mounts = BTreeSet::from_iter(mount_table()?.into_iter().map(|entry| entry.point));
             let proc = Tree::of("/proc", "/proc")?;
@@ -75,7 +78,7 @@ impl View {
             proc.attach()?;
             protect_kernel_settings()?;
             own.into_iter().try_for_each(Tree::attach)?;
-            let namespace = File::open("/proc/thread-self/ns/mnt")?;
+            let namespace = File::open(OWN_NAMESPACE)?;
             Ok(View { namespace, layers: builder.layers, _stage: stage_file })
         })
     }
@@ -223,6 +226,14 @@ impl Builder {
     fn target(&self, path: &Path) -> PathBuf {
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
+}
+
+/// Calls `work` on the machine's real files, even during a trial. It is for the files that Ordeal keeps for itself.
+pub fn unconfined<T: Send>(work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
+    if fs::read_link(OWN_NAMESPACE).ok() == fs::read_link(MAIN_NAMESPACE).ok() {
+        return work();
+    }
+    on_new_thread(|| join(&File::open(MAIN_NAMESPACE)?).and_then(|()| work()))
 }
 
 /// Namespaces are per thread, so the caller's are unaffected.
