@@ -52,7 +52,7 @@ jobs:
           version=$("$RUNNER_TEMP/venv/bin/ordeal" --version | cut -d ' ' -f 2)
           name=ordeal-$version-$(uname -m)-linux-gnu
           mkdir "$name" archive
-          cp "$RUNNER_TEMP/venv/bin/ordeal" README.md LICENSE-APACHE LICENSE-MIT "$name"
+          cp "$RUNNER_TEMP/venv/bin/ordeal" README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT "$name"
           "$name/ordeal" man "$name/man1"
           tar -czf "archive/$name.tar.gz" "$name"
           cd archive
