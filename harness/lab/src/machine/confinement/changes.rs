@@ -17,6 +17,8 @@ pub(super) struct Layer {
     pub(super) dir: PathBuf,
     /// The directory that receives its changes.
     pub(super) upper: PathBuf,
+    /// What `dir` was when the overlay was mounted. Other programs may change or remove it meanwhile.
+    pub(super) original: Metadata,
 }
 
 /// A path that the view no longer shares with the machine.
@@ -46,8 +48,9 @@ impl Change {
 /// Returns the changes, each directory before its entries.
 pub(super) fn list(layers: &[Layer], is_exempt: &dyn Fn(&Path) -> bool) -> Vec<Change> {
     let mut changes = Vec::new();
-    let mut pending = Vec::from_iter(layers.iter().map(|layer| (layer.dir.clone(), layer.upper.clone())));
-    while let Some((path, upper)) = pending.pop() {
+    let mut pending =
+        Vec::from_iter(layers.iter().map(|layer| (layer, layer.dir.clone(), layer.upper.clone())));
+    while let Some((layer, path, upper)) = pending.pop() {
         // A process that outlives its trial may have removed it.
         let Ok(copy) = upper.symlink_metadata() else { continue };
         if is_exempt(&path) {
@@ -56,11 +59,14 @@ pub(super) fn list(layers: &[Layer], is_exempt: &dyn Fn(&Path) -> bool) -> Vec<C
         if copy.is_dir() {
             for entry in fs::read_dir(&upper).into_iter().flatten().flatten() {
                 let name = entry.file_name();
-                pending.push((path.join(&name), upper.join(name)));
+                pending.push((layer, path.join(&name), upper.join(name)));
             }
         }
-        let real =
-            Path::new(MACHINE_ROOT).join(path.strip_prefix("/").unwrap_or(&path)).symlink_metadata().ok();
+        let real = if path == layer.dir {
+            Some(layer.original.clone())
+        } else {
+            Path::new(MACHINE_ROOT).join(path.strip_prefix("/").unwrap_or(&path)).symlink_metadata().ok()
+        };
         let differs = real.as_ref().is_none_or(|real| differs(real, &copy, &upper));
         // A directory is also copied when something in it changes.
         if differs || !copy.is_dir() {
@@ -85,4 +91,20 @@ fn differs(real: &Metadata, copy: &Metadata, upper: &Path) -> bool {
     }
     let state = |file: &Metadata| (file.mode(), file.uid(), file.gid(), file.len(), file.modified().ok());
     state(real) != state(copy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_covered_directory_that_another_program_removes_is_no_change() {
+        let (dir, upper) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let original = dir.path().metadata().unwrap();
+        let layers = [Layer { dir: dir.path().to_owned(), upper: upper.path().to_owned(), original }];
+        drop(dir);
+        fs::write(upper.path().join("new"), "").unwrap();
+        let paths = Vec::from_iter(list(&layers, &|_| false).into_iter().map(|change| change.path));
+        assert_eq!(paths, [layers[0].dir.join("new")]);
+    }
 }

@@ -165,7 +165,7 @@ impl Builder {
         lower: &Path,
         inner: &[PathBuf],
     ) -> io::Result<()> {
-        let layer = Layer { dir: dir.to_owned(), upper: self.new_dir()? };
+        let layer = Layer { dir: dir.to_owned(), upper: self.new_dir()?, original: metadata.clone() };
         let work = self.new_dir()?;
         copy_attributes(metadata, &layer.upper)?;
         // In a user namespace, an overlay cannot copy a directory of another user, and so change nothing below it.
