@@ -112,6 +112,19 @@ fn a_refused_change_is_named_in_the_error() {
 }
 
 #[test]
+fn a_file_that_the_caller_has_open_is_not_inherited() {
+    let Some(example) = example() else { return };
+    let real = Real::new("/tmp");
+    let before = real.state();
+    let script = "exec \"$0\" crash-test --setup '! (echo 1 >&7)' --run 'echo 1 > f' --check true 7>> \"$1\"";
+    execute(
+        Command::new("sh").args(["-c", script, ORDEAL]).arg(real.path("written")).current_dir(&example.0),
+    )
+    .exits(0);
+    assert_eq!(real.state(), before);
+}
+
+#[test]
 fn a_real_server_is_not_reached_through_its_socket() {
     let Some(example) = example() else { return };
     let real = Real::new("/tmp");

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use anyhow::{anyhow, ensure};
+use nix::libc;
 
 use self::changes::Change;
 use self::view::View;
@@ -88,6 +89,8 @@ impl Confinement {
     /// Runs a trial, unless it cannot be confined. It must unmount what it mounts.
     pub fn run<T: Send>(&self, trial: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
         ensure!(is_inside(), "programs can only be confined inside the harness's sandbox");
+        // A descriptor from the caller's shell would lead to a real file.
+        close_fds::set_fds_cloexec_threadsafe(libc::STDERR_FILENO + 1, &[]);
         let mut kept = self.view.locked();
         let view = match kept.take() {
             Some(view) => view,
