@@ -89,6 +89,14 @@ impl Caller {
         }
     }
 
+    /// Whether a connected node closes the connection on a request, as it does on one that it cannot decode.
+    pub(crate) fn is_closed_by(&mut self, node: NodeId, body: RequestBody, time: Duration) -> bool {
+        let Some(mut link) = self.links.remove(&node) else { return false };
+        let request = Request { id: self.next_id, epoch: 0, body };
+        let outcome = link.call(&request, GroupId(0), time, Instant::now() + time);
+        matches!(outcome, Err(CallError::Lost(LinkError::Closed)))
+    }
+
     /// The vitals that came with a node's last reply.
     pub(crate) fn vitals(&self, node: NodeId) -> Option<Vitals> {
         self.links.get(&node)?.vitals

@@ -12,7 +12,9 @@ use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::shards::CONTROLLER;
 use crate::topology::{Group, GroupState, Refusal, Topology};
-use crate::wire::{Configuration, GroupId, GroupStatus, NodeId, NodeStatus, RoleName, Usage};
+use crate::wire::{
+    Configuration, GroupId, GroupStatus, MemberChange, NodeId, NodeStatus, RequestBody, RoleName, Usage,
+};
 
 /// How long a node may take to answer before it counts as down.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,9 +86,30 @@ impl Survey {
     /// Asks a node that has answered for its use of memory.
     #[must_use]
     pub fn usage(&self, node: NodeId) -> Option<Usage> {
+        self.connect(node)?.caller.usage(node, STATUS_TIMEOUT)
+    }
+
+    /// Checks that the nodes know [`MemberChange::Replace`]. A leader that does not would leave the change half made.
+    ///
+    /// # Errors
+    /// If a node is too old.
+    pub fn check_replace_is_supported(&self) -> Result<(), Refusal> {
+        let is_closed = |node| {
+            // No such group exists, so the request has no effect.
+            let change = MemberChange::Replace { old: node, new: node };
+            let probe = RequestBody::ChangeMembers { group: GroupId(u32::MAX), change };
+            self.connect(node)
+                .is_some_and(|mut client| client.caller.is_closed_by(node, probe, STATUS_TIMEOUT))
+        };
+        // A node that is stopping also closes a connection, but does not accept the next one.
+        let too_old = self.reached_at.keys().find(|&&node| is_closed(node) && is_closed(node));
+        too_old.map_or(Ok(()), |&node| Err(Refusal::TooOld(node)))
+    }
+
+    fn connect(&self, node: NodeId) -> Option<Client> {
         let mut client = Client::new(ClientConfig::new([self.reached_at.get(&node)?])).ok()?;
         client.caller.cluster(STATUS_TIMEOUT).ok()?;
-        client.caller.usage(node, STATUS_TIMEOUT)
+        Some(client)
     }
 }
 

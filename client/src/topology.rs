@@ -100,6 +100,8 @@ pub enum Refusal {
     LosesReplica { group: GroupId, new: NodeId },
     #[error("{0} would have more than {MEMBERS_MAX} members")]
     TooManyMembers(GroupId),
+    #[error("{0} runs an older version, which cannot pass a vote on in one step")]
+    TooOld(NodeId),
 }
 
 /// The nodes that a change needs and that do not answer.

@@ -173,7 +173,13 @@ fn change(
     plan: impl Fn(&mut Topology) -> Result<Plan, Refusal>,
 ) -> Exit {
     let command = context.command;
-    let decide = |survey: &Survey| plan(&mut survey.topology.clone());
+    let decide = |survey: &Survey| {
+        let plan = plan(&mut survey.topology.clone())?;
+        if plan.steps.iter().any(|(_, change)| matches!(change, MemberChange::Replace { .. })) {
+            survey.check_replace_is_supported()?;
+        }
+        Ok(plan)
+    };
     let (plan, survey) = match planning::plan(context.endpoints, newcomer, context.timeout(), printer, decide)
     {
         Ok(planned) => planned,

@@ -63,6 +63,10 @@ pub(super) fn hint(refusal: &Refusal) -> String {
         Refusal::LosesReplica { .. } => {
             "name a new node; `ordeal kv member remove` removes one without a replacement".to_owned()
         }
+        Refusal::TooOld(_) => {
+            "nothing has changed; upgrade all nodes, or run `kv member add` and then `kv member remove`"
+                .to_owned()
+        }
         Refusal::UnknownGroup(_)
         | Refusal::UnknownNode(_)
         | Refusal::IsVoter { .. }

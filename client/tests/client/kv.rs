@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use clap::{CommandFactory, Parser};
 use ordeal_client::cli::{Exit, KvArgs, execute};
 use ordeal_client::wire::txn::TxnResult;
-use ordeal_client::wire::{RefusalReason, Reply};
+use ordeal_client::wire::{MemberChange, NodeId, RefusalReason, Reply, RequestBody};
 
 use crate::fake::{Action, Fake, on_write, refuse, single_node, slots, version, written};
 
@@ -39,7 +39,7 @@ fn run(node: &Fake, args: &[&str]) -> Output {
 
 fn check(script: impl Fn() -> Action + Send + 'static, args: &[&str], exit: Exit, out: &str, err: &str) {
     let node = single_node(move |request| match request.body {
-        ordeal_client::wire::RequestBody::OpenSession { .. } => Action::Normal,
+        RequestBody::OpenSession { .. } => Action::Normal,
         _ => script(),
     });
     let output = run(&node, args);
@@ -135,7 +135,7 @@ fn a_value_comes_from_standard_input_too() {
     let output = run_cli(&["put", "k", "-", "--endpoints", node.address()], "from\nstdin");
     assert_eq!(output.exit, Exit::Done, "{}", output.err);
     let last = node.seen().pop().expect("a write");
-    let ordeal_client::wire::RequestBody::Write { op, .. } = last else { panic!("{last:?}") };
+    let RequestBody::Write { op, .. } = last else { panic!("{last:?}") };
     assert_eq!(op, ordeal_client::wire::WriteOp::Put(b"from\nstdin".to_vec()));
 }
 
@@ -175,8 +175,8 @@ fn adding_an_unreachable_node_prints_progress_and_a_hint() {
     let add = ["member", "add", "n4=127.0.0.1:7104"];
     let in_progress_for = |mut polls: u32| {
         single_node(move |request| match request.body {
-            ordeal_client::wire::RequestBody::Status => Action::StatusOfAllGroups,
-            ordeal_client::wire::RequestBody::ChangeMembers { .. } if polls > 0 => {
+            RequestBody::Status => Action::StatusOfAllGroups,
+            RequestBody::ChangeMembers { .. } if polls > 0 => {
                 polls -= 1;
                 Action::Reply(Reply::Members { done: false })
             }
@@ -191,6 +191,26 @@ fn adding_an_unreachable_node_prints_progress_and_a_hint() {
     // Polls are at least 25 ms apart, so this takes more than 2 s.
     let Output { exit, err, .. } = run(&in_progress_for(100), &add);
     assert_eq!((exit, err.as_str()), (Exit::Done, "g0: waiting until n4 is a voter\n"));
+}
+
+#[test]
+fn a_replacement_is_refused_before_any_change_if_a_node_cannot_decode_it() {
+    let old = single_node(|request| match request.body {
+        RequestBody::Status => Action::StatusOfAllGroups,
+        RequestBody::ChangeMembers { change: MemberChange::Replace { .. }, .. } => Action::HangUp,
+        _ => Action::Normal,
+    });
+    let [mut slot] = slots();
+    slot.node = NodeId(4);
+    let member = format!("n4={}", slot.address);
+    let _new = slot.start(&[(old.node(), old.address().to_owned())], |_| Action::Normal);
+
+    let Output { exit, out, err } = run(&old, &["member", "replace", "n1", &member]);
+    assert_eq!((exit, out.as_str()), (Exit::NotDone, ""), "{err}");
+    assert!(err.contains("n1 runs an older version") && err.contains("kv member add"), "{err}");
+    let is_change =
+        |body: &RequestBody| matches!(body, RequestBody::ChangeMembers { group, .. } if group.0 <= 2);
+    assert!(!old.seen().iter().any(is_change), "{:?}", old.seen());
 }
 
 /// An output that closes after a number of bytes.
@@ -334,7 +354,7 @@ fn help_mentions_surprising_behaviour() {
 /// Runs an example unchanged, except for the address.
 fn example_works(example: &str) {
     let node = single_node(|request| match request.body {
-        ordeal_client::wire::RequestBody::Status => Action::StatusOfAllGroups,
+        RequestBody::Status => Action::StatusOfAllGroups,
         _ => Action::Normal,
     });
     let (command, endpoints) = example.split_once(" --endpoints ").expect("endpoints come last");

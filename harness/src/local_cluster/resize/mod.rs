@@ -141,6 +141,9 @@ impl<'a> Store<'a> {
                 )
             }
         };
+        if let Goal::Replace { .. } = goal {
+            survey.check_replace_is_supported().map_err(|refusal| self.explain(&refusal))?;
+        }
         let load = load_of(&survey);
         plan::plan(goal, &manifest, survey.topology, load).map_err(|error| match error {
             PlanError::Members(refusal) => self.explain(&refusal),
@@ -161,6 +164,9 @@ impl<'a> Store<'a> {
                     "{refusal}\nhint: name an id that was never used; `shrink` removes a node without a replacement"
                 )
             }
+            Refusal::TooOld(_) => format!(
+                "{refusal}\nhint: nothing has changed; first restart the cluster with this version: ordeal cluster down{dir_flag}, then ordeal cluster up{dir_flag}"
+            ),
             _ => format!("{refusal}\nhint: see: {}ordeal kv member list", access::prefix(self.dir)),
         })
     }
