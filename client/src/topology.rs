@@ -58,7 +58,7 @@ pub enum GroupState {
     Left,
 }
 
-/// What a node is in a group.
+/// A node's role in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Membership {
     /// It receives the log.
@@ -346,7 +346,7 @@ impl Topology {
 }
 
 impl Group {
-    /// What the node is here, if it is a member.
+    /// The node's role, if it is a member.
     #[must_use]
     pub fn membership(&self, node: NodeId) -> Option<Membership> {
         if self.voters.contains(&node) {

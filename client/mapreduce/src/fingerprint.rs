@@ -34,7 +34,7 @@ pub(crate) struct Fingerprint {
     pub program_of: Option<String>,
 }
 
-/// What a command and its scripts mention.
+/// The files and variables that a command and its scripts mention.
 pub(crate) struct Dependencies {
     pub files: Vec<Dependency>,
     /// Every word that could read a variable.
@@ -82,13 +82,15 @@ pub(crate) fn dependencies(command: &OsStr, dir: &Path, environment: &Environmen
         let entries = environment.get(name).map(std::env::split_paths).into_iter().flatten();
         Vec::from_iter(entries.map(|entry| dir.join(entry)))
     };
-    let (program_dirs, module_dirs) = (search_path("PATH"), search_path("PYTHONPATH"));
+    let program_dirs = search_path("PATH");
+    let module_dirs = search_path("PYTHONPATH");
     let mut texts = VecDeque::from([(command.to_string_lossy().into_owned(), None::<PathBuf>)]);
     let (mut found, mut seen, mut written) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     let mut variables = BTreeSet::new();
     while let Some((text, script_dir)) = texts.pop_front() {
         let mentioned = variable_names(&text);
-        let (text, is_command) = (expand_variables(&text, dir, environment), script_dir.is_none());
+        let text = expand_variables(&text, dir, environment);
+        let is_command = script_dir.is_none();
         let mut names = names(&text);
         written.extend(written_names(&text).map(|name| dir.join(name)));
         // A script in any language may get the name of a file from a variable.
@@ -135,7 +137,8 @@ fn written_names(text: &str) -> impl Iterator<Item = &str> {
     let teed = text.split("tee ").skip(1).filter_map(|rest| words(rest).find(|word| !word.starts_with('-')));
     let opened = text.split("open(").skip(1).filter_map(|rest| {
         let mut arguments = words(rest).filter(|word| *word != "mode");
-        let (name, mode) = (arguments.next()?, arguments.next()?);
+        let name = arguments.next()?;
+        let mode = arguments.next()?;
         ["a", "ab", "a+", "w", "wb", "w+", "x"].contains(&mode).then_some(name)
     });
     redirected.chain(teed).chain(opened)

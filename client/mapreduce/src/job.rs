@@ -286,7 +286,8 @@ impl Output {
 
     /// Fails if the job would now run with other settings than it was submitted with.
     fn check_unchanged(&self, job: &Job) -> Result<()> {
-        let (saved, current) = (self.environment(job)?, job.spec.complete(Environment::current()));
+        let saved = self.environment(job)?;
+        let current = job.spec.complete(Environment::current());
         let found = job.spec.dependencies(&saved);
         if let Some(name) = found.iter().find_map(|(_, found)| saved.changed_in(&current, &found.variables)) {
             return Err(Error::ChangedVariable { output: self.0.clone(), name: name.clone() });

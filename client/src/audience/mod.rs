@@ -18,15 +18,15 @@ use rustix::process::geteuid;
 
 use peer::PeerSocket;
 
-/// What a refused client is told.
+/// The message for a refused client.
 pub const REFUSAL: &str = "answers only the user who started it, since it runs without --share";
 
-/// Whom a port answers.
+/// The users that a port answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
     /// The user of this process, and root.
     Owner,
-    /// Whoever can connect.
+    /// Any user who can connect.
     Anyone,
 }
 

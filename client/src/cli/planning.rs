@@ -45,7 +45,7 @@ pub(super) fn plan<T>(
     }
 }
 
-/// What the user can do about a refusal.
+/// Returns the remedy for a refusal.
 pub(super) fn hint(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Unreachable(_) => {

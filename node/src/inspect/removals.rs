@@ -6,7 +6,7 @@
 //! * The controller's record of a data group, if it is newer than that log.
 //! * The settings of a local cluster, which lie beside its nodes' directories.
 //!
-//! A learner, or a node that was down, is not told of its removal. Its directory alone looks like a survivor's.
+//! A learner, or a node that was down, does not learn of its removal. Its directory alone looks like a survivor's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -39,7 +39,7 @@ pub(super) struct Removals {
     by_local_cluster: BTreeSet<NodeId>,
 }
 
-/// What matters of a group's log.
+/// A summary of a group's log.
 #[derive(Debug)]
 struct Log {
     node: NodeId,

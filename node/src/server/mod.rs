@@ -112,7 +112,7 @@ pub struct Server {
     space: SpaceMonitor,
     monitor: DirectoryMonitor,
     memory: Memory,
-    /// What is needed to derive new limits when the memory limit changes.
+    /// The inputs for deriving new limits when the memory limit changes.
     resources: Resources,
     tuning: Tuning,
     segment_limit: SegmentLimit,

@@ -21,7 +21,7 @@ pub(super) struct Store {
     net: &'static str,
 }
 
-/// What a refused command must not change.
+/// The state that a refused command must not change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Shape {
     /// The nodes that the cluster runs.

@@ -173,7 +173,8 @@ impl<'a> CommandRunner<'a> {
             is_over.then(|| journal.cut_short()).is_some()
         };
         let (disk, exit) = self.on_disk(image, |disk| {
-            let (sink, lines) = (journal.clone(), Arc::clone(&printed));
+            let sink = journal.clone();
+            let lines = Arc::clone(&printed);
             disk.record(Box::new(move |change, call, time| {
                 lines.locked().read();
                 sink.append(change, call, time);

@@ -208,7 +208,8 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         require_ops: *require_ops,
         ..RunFacts::default()
     };
-    let (outside, dir) = (run.outside.as_ref(), Some(run.session.dir.path()));
+    let outside = run.outside.as_ref();
+    let dir = Some(run.session.dir.path());
     run.session.report_error(confine(outside, dir, || run.perform(&mut facts.course)));
     if let Some(warning) = outside.and_then(confined::warning) {
         run.session.warn(warning);

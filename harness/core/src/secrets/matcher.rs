@@ -30,7 +30,7 @@ const ESCAPES: [fn(&str) -> String; 6] = [
     printable,
 ];
 
-/// What the placeholder of an escaped secret stands for.
+/// The meaning of the placeholder of an escaped secret.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Precision {
     /// The secret itself, which is right for a reader that restores it after decoding the file.

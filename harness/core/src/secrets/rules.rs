@@ -85,7 +85,7 @@ const FILE_ENDINGS: [&str; 12] =
 /// Ordeal's executable, which holds every word that its own files use.
 static OWN_TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| std::fs::read("/proc/self/exe").unwrap_or_default());
 
-/// What the name of a setting says about its value.
+/// The kind of value that a setting's name implies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NameKind {
     Password,

@@ -41,7 +41,7 @@ static UMASK: LazyLock<u32> = LazyLock::new(|| {
     status_field("self", "Umask").and_then(|digits| u32::from_str_radix(&digits, 8).ok()).unwrap_or(0)
 });
 
-/// What some inputs have shown.
+/// The secrets and private files found in some inputs.
 #[derive(Default)]
 pub struct Marks {
     pub(super) secrets: Vec<Secret>,

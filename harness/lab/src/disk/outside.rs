@@ -50,7 +50,7 @@ pub(super) struct Notes {
     attempts: Arc<Attempts>,
 }
 
-/// What a system call does with one of its arguments.
+/// The effect of a system call on one of its arguments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Effect {
     /// The next argument has the flags.
@@ -218,7 +218,8 @@ impl Device {
 impl PathArgument {
     /// Reads the path from a waiting call, and makes it absolute.
     fn read(self, call: &Notification) -> Option<PathBuf> {
-        let (thread, position) = (call.thread, usize::from(self.position));
+        let thread = call.thread;
+        let position = usize::from(self.position);
         let mut bytes = vec![0; PATH_BYTES_MAX];
         let memory = File::open(format!("/proc/{thread}/mem")).ok()?;
         let length = memory.read_at(&mut bytes, call.arguments[position]).ok()?;

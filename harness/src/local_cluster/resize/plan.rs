@@ -20,7 +20,7 @@ use ordeal_history::display::counted;
 use super::comma_list;
 use crate::local_cluster::manifest::{ClusterManifest, NODES_MAX};
 
-/// What the user has asked for.
+/// The requested change.
 #[derive(Debug, Clone)]
 pub(super) enum Goal {
     /// Without `groups`, the nodes form a new one.

@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 8;
 const FILTER: &str = "ordeal_charge";
 
 thread_local! {
-    /// What is left for the template that is being rendered, and for its file. The engine's filters can hold no
+    /// The bytes left for the template that is being rendered, and for its file. The engine's filters can hold no
     /// reference to a caller's state.
     static TEMPLATE_LEFT: Cell<usize> = const { Cell::new(0) };
     static FILE_LEFT: Cell<Option<usize>> = const { Cell::new(None) };

@@ -178,7 +178,11 @@ impl ExternalSystem {
     /// # Errors
     /// If the file is missing or invalid, or does not allow one of the assignments.
     pub fn load(name: &str, set: &[String]) -> anyhow::Result<ExternalSystem> {
-        mark(|marks| set.iter().for_each(|assignment| marks.assignment(assignment)));
+        mark(|marks| {
+            for assignment in set {
+                marks.assignment(assignment);
+            }
+        });
         let (mut file, dir) = load_file(name, set)?;
         let here: PathBuf = dir.join(file.here.clone().unwrap_or_default()).components().collect();
         // A preset has no secrets, and no files in the working directory.

@@ -17,7 +17,7 @@ pub(super) struct Layer {
     pub(super) dir: PathBuf,
     /// The directory that receives its changes.
     pub(super) upper: PathBuf,
-    /// What `dir` was when the overlay was mounted. Other programs may change or remove it meanwhile.
+    /// The metadata of `dir` when the overlay was mounted. Other programs may change or remove it meanwhile.
     pub(super) original: Metadata,
 }
 

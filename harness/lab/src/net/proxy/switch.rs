@@ -72,7 +72,7 @@ pub(super) struct Switch {
     poll: Poll,
     pub(super) handle: Arc<Handle>,
     listeners: Vec<(Route, TcpListener)>,
-    /// Whom the clients' routes answer. The links answer only the owner.
+    /// The audience of the clients' routes. The links answer only the owner.
     clients: Audience,
     pairs: BTreeMap<usize, Pair>,
     next_pair: usize,
