@@ -23,14 +23,11 @@ mod caller;
 mod classify;
 pub mod cli;
 mod client;
-mod compat;
 mod config;
 pub mod duration;
 mod error;
 mod health;
 pub mod http;
-#[doc(hidden)]
-pub mod internal;
 mod link;
 mod list;
 pub mod local;
@@ -40,10 +37,10 @@ mod retry;
 mod router;
 mod shards;
 pub mod size;
-mod survey;
-mod table;
+pub mod survey;
+pub mod table;
 pub mod tls;
-mod topology;
+pub mod topology;
 mod watch;
 pub mod wire;
 
@@ -54,11 +51,8 @@ pub use error::{ClientError, LinkError, Tries};
 pub use health::Health;
 pub use list::{InvalidCursor, ListCursor, ListOptions, ListPage};
 pub use pipe::{Done, OPERATIONS_MAX, Operation, Pipeline};
-pub use shards::{CONTROLLER, members_of};
+pub use shards::{CONTROLLER, creation, members_of};
 pub use watch::{Watch, WatchEvent, WatchPosition};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/store/client.md")]

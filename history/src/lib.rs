@@ -10,7 +10,6 @@
 
 pub mod check;
 mod cold_sort;
-mod compat;
 pub mod display;
 pub mod formats;
 pub mod history;
@@ -34,6 +33,3 @@ pub use operation::{
 };
 pub use recorder::tap::{Tap, TapOverflow};
 pub use recorder::{RecordError, Recorder};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

@@ -15,7 +15,6 @@
 //! I/O. The workspace's `tests/tidy.rs` enforces these dependencies.
 
 pub mod cli;
-mod compat;
 pub mod config;
 pub mod controller;
 pub mod engine;

@@ -53,7 +53,6 @@ mod own_models;
 mod peer_results;
 mod power;
 mod rare_states;
-mod released_api;
 mod released_data;
 mod repairs;
 mod report;

@@ -77,8 +77,6 @@ mod frame;
 mod group;
 mod groups;
 mod inspect;
-#[doc(hidden)]
-pub mod internal;
 mod layout;
 mod log;
 pub mod media;
@@ -101,6 +99,7 @@ pub use error::{Shortage, WalError};
 pub use inspect::{EntrySeen, Examined, FrameSeen, RunSeen, Seen, SegmentSeen, entries_of, examine, inspect};
 pub use layout::VERSION;
 pub use log::{Begun, Synced, Wal};
+pub use mutant::mutant;
 pub use recovered::{Amnesia, Damage, Faulty, GroupState, Loss, Recovered, Report, Torn};
 
 /// Maximum frame size, and so roughly the maximum batch size. Snapshots belong in separate files.

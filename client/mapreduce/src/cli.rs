@@ -411,7 +411,7 @@ impl StoreArgs {
         }
         self.tls.install().map_err(|error| Error::Usage(format!("{error}\nhint: {}", error.hint())))?;
         if std::env::var("ORDEAL_ENDPOINTS").is_ok_and(|saved| saved == self.endpoints.join(",")) {
-            ordeal_client::internal::check_against_directory(&self.endpoints)
+            ordeal_client::cli::connect::check_against_directory(&self.endpoints)
                 .map_err(|(error, hint)| Error::Usage(format!("{error}\nhint: {hint}")))?;
         }
         let dial = self.dial.iter().cloned().collect();

@@ -5,7 +5,7 @@ mod backup;
 mod bar;
 mod bench;
 mod configuration;
-pub(crate) mod connect;
+pub mod connect;
 pub(crate) mod health;
 mod joining;
 pub(crate) mod list;

@@ -59,6 +59,3 @@ pub use shards::{
 pub use usage::{Alarm, Usage};
 pub use vitals::{Vitals, WANTS_VITALS};
 pub use writer::FrameWriter;
-
-#[doc(hidden)]
-pub use crate::compat::wire::*;

@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{CommandId, DirectoryId, GroupId, MoveId, NodeId, ShardId};
 
-#[doc(hidden)]
-pub use crate::compat::shards::*;
-
 /// Maximum shards. Every configuration and handshake lists all their owners.
 pub const SHARDS_MAX: u32 = 4_096;
 /// Maximum data groups, including leaving ones. Each costs every node a heartbeat and a file.

@@ -69,7 +69,7 @@ pub(super) fn execute(args: &ListArgs) -> CommandResult {
     };
     let mut table = vec![["run", "workload", "time", "completed", "exit", "verdict"].map(str::to_owned)];
     table.extend(rows.into_iter().map(cells));
-    print(&ordeal_client::internal::align(&table, 2..5), 0)
+    print(&ordeal_client::table::align(&table, 2..5), 0)
 }
 
 /// Lists the runs and crash tests that nights have kept in `dir`.

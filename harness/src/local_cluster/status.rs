@@ -1,6 +1,6 @@
 //! The output of `ordeal cluster status`.
 
-use ordeal_client::internal::align;
+use ordeal_client::table::align;
 
 use super::control::NodeStatus;
 

@@ -27,9 +27,6 @@ use crate::models::draining::Draining;
 use crate::models::versioned::Versioned;
 use crate::models::{Bank, Counter, Lock, ModelKind, Set, Store, Txn, TxnOp, independent_groups};
 
-#[doc(hidden)]
-pub use crate::compat::objects::*;
-
 /// The models of [`check_object`]. [`ModelKind`] lists all models.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Object {

@@ -16,9 +16,6 @@ use crate::formats::{BinaryWriter, Caveats, Format, FormatError, Input, Reader, 
 use crate::history::{Client, History, HistoryError, Tags, tag_of};
 use crate::operation::{Answer, Call, ClientId, Event, OpId, Operation, Outcome, Value};
 
-#[doc(hidden)]
-pub use crate::compat::spill::*;
-
 /// The most part files that are open at once. Each buffers a frame of 16 KiB and its name table.
 const PARTS_MAX: usize = 128;
 

@@ -6,9 +6,6 @@ use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, moment};
 use crate::models::{Compare, OpResult, Test, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, KeyTxnRet, Operation, Value};
 
-#[doc(hidden)]
-pub use crate::compat::txn::*;
-
 /// A longer part of a transaction is shown by its first items and those on the keys that are named.
 const SHOWN_MAX: usize = 8;
 

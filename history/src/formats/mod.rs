@@ -41,7 +41,6 @@ pub use origins::{Origin, Origins};
 pub use reader::{Imported, Reader, collect, load};
 pub use record::{FaultNote, Record};
 pub use source::Caveats;
-#[doc(hidden)]
 pub use untyped::{UntypedHistory, UntypedOperation};
 pub use write::Writer;
 

@@ -16,7 +16,6 @@ use crate::display::Status;
 use crate::operation::{Answer, Call, Operation, Outcome};
 
 /// The operations of a history, in the order of their invocations.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct UntypedHistory {
@@ -27,7 +26,6 @@ pub struct UntypedHistory {
 }
 
 /// An operation whose function need not be one of a built-in model.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct UntypedOperation {
@@ -67,7 +65,6 @@ impl Input {
     ///
     /// # Errors
     /// If the file is unreadable or its format unknown.
-    #[doc(hidden)]
     pub fn forget_functions(&mut self) -> Result<Option<&'static str>, FormatError> {
         let Detected { stream, format, .. } = self.open()?;
         self.is_untyped = format.is_jepsen();
@@ -93,7 +90,6 @@ impl Input {
     ///
     /// # Errors
     /// If the file is unreadable or damaged.
-    #[doc(hidden)]
     pub fn load_untyped(&self) -> Result<UntypedHistory, FormatError> {
         if matches!(self.detected_format()?, Format::Ordeal | Format::Binary) {
             let (imported, caveats) = self.load()?;

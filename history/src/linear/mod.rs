@@ -35,9 +35,6 @@ pub use self::parts::{Keyed, decide_in_parts};
 pub use self::search::decide;
 pub use self::tester::Tester;
 
-#[doc(hidden)]
-pub use crate::compat::linear::*;
-
 /// A sequential specification. A value of the type is one state.
 pub trait Model: Clone + Eq + Hash + Send + Sync {
     /// An operation.
@@ -104,7 +101,6 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
     }
 
     /// Whether a new step costs far more than the search around it, as a request to another process does.
-    #[doc(hidden)]
     #[must_use]
     fn has_slow_steps() -> bool {
         false

@@ -28,6 +28,3 @@ pub use queue::{Queue, QueueOp, QueueRet};
 pub use register::{Register, RegisterOp, RegisterRet};
 pub use set::{Set, SetOp, SetRet};
 pub use store::{Appendable, Compare, OpResult, Store, Test, Txn, TxnOp, TxnRet, independent_groups};
-
-#[doc(hidden)]
-pub use crate::compat::models::*;

@@ -12,7 +12,7 @@ use ordeal_client::wire::{
     self, AdminChange, Cause, CommandId, Configuration, Decision, DirectoryId, GROUPS_MAX, GroupId, Members,
     MoveEnd, MoveId, NodeId, RejectReason, ShardId,
 };
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::Command;
 use super::config::{State, Step};

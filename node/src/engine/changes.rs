@@ -7,7 +7,7 @@
 use ordeal_client::wire::{
     CHANGES_BYTES_MAX, GroupId, Interest, KEY_BYTES_MAX, Mark, RefusalReason, Reply, ShardId, shard_of,
 };
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::group::Group;
 use super::io::ClientKey;

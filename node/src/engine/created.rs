@@ -15,7 +15,7 @@
 //! Messages for a group that does not exist here yet are dropped and later retransmitted.
 
 use ordeal_client::wire::{AdminChange, GroupId, NodeId, RefusalReason, Reply};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::config::CONTROLLER;
 use super::group::Group;

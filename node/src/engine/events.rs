@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use ordeal_client::wire::{GroupId, RefusalReason, Reply};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::changes::confirm_position;
 use super::config::EngineConfig;

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use ordeal_client::wire::{
     GroupId, GroupStatus, NodeId, PeerMode, PeerStatus, RefusalReason, Reply, RoleName, ShardId,
 };
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::backoff::Backoff;
 use super::changes::GroupWatches;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ordeal_client::wire::{Answer, GroupId, NodeId, NodeStatus, RefusalReason, Reply, Welcome};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::capacity::Capacity;
 use super::changes::Watches;

@@ -8,7 +8,7 @@ use ordeal_client::wire::{
     AdminChange, CommandId, GroupId, KEY_BYTES_MAX, Owner, ReadLevel, RefusalReason, Reply, Request,
     RequestBody, ShardId, VALUE_BYTES_MAX, shard_of,
 };
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::config::CONTROLLER;
 use super::io::ClientKey;

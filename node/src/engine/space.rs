@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 
 use ordeal_client::wire::{GroupId, RefusalReason, Reply};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::backoff::Backoff;
 use super::node::Engine;

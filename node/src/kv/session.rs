@@ -23,9 +23,6 @@ use ordeal_client::wire::{Reply, SESSION_WINDOW_MAX, SessionId, encode};
 
 use super::digest;
 
-#[doc(hidden)]
-pub use crate::compat::session::*;
-
 /// Maximum sessions per shard. Opening another expires the least recently used, whose client must open a new
 /// one. 10,000 clients with eight writes in flight take 13 MB.
 pub const SESSIONS_MAX: usize = 10_000;

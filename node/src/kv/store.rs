@@ -6,7 +6,7 @@ use ordeal_client::wire::txn::Txn;
 use ordeal_client::wire::{
     Mark, RefusalReason, Reply, SESSION_WINDOW_MAX, SessionId, VALUE_BYTES_MAX, Version, WriteOp,
 };
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::digest;
 use super::history::{Event, History, Kept};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ordeal_client::wire::{Configuration, GroupId, Move, MoveEnd, MoveId, ShardId};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::message::{ChunkRange, Message};
 use super::{

@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::shard::moving::{Cursor, MigrationOutcome, Seal};
 
-#[doc(hidden)]
-pub use crate::compat::message::*;
-
 /// The range that a chunk covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkRange {

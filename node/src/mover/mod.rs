@@ -32,9 +32,6 @@ use donor::Sending;
 pub use message::{Envelope, Message};
 use recipient::Receiving;
 
-#[doc(hidden)]
-pub use crate::compat::mover::*;
-
 /// Maximum concurrent exports per group, not counting stalled ones; also the maximum per recipient.
 pub const EXPORTS_MAX: usize = 4;
 

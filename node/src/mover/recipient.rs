@@ -2,7 +2,7 @@
 //! progress and decision.
 
 use ordeal_client::wire::{Configuration, GroupId, MoveEnd, MoveId, ShardId};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::message::{ChunkRange, Message};
 use super::{IMPORT_TIMEOUT_TICKS, Mover, RETRY_TICKS, Throttled};

@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::{Entry, LogId, Membership, Payload, Raft};
 

@@ -1,6 +1,6 @@
 //! Advances the commit index (§5.3, §5.4.2) and delivers committed entries to the state machine.
 
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::log::weight;
 use super::{Event, Index, LogId, Raft, State};

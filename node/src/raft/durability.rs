@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::log::Log;
 use super::{Config, HardState, Index, Persist, Raft, Snapshot, Term, Ticket, WriteLatency};

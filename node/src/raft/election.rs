@@ -12,7 +12,7 @@
 //! and it replaces the vote at the same time.
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 use rand::RngExt;
 
 use super::progress::Progress;

@@ -4,7 +4,7 @@
 //! never truncated, and a `previous` that was compacted away counts as a match.
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::snapshot::INDEX_MAX;
 use super::{AppendResult, Entry, Index, LogId, Message, Payload, Raft, Term};

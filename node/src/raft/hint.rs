@@ -9,7 +9,7 @@
 //! [`Raft::leader_heard`] is the hint given to clients.
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 use rand::RngExt;
 
 use super::{LogId, Raft, State};

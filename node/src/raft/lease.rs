@@ -24,7 +24,7 @@
 
 use std::collections::VecDeque;
 
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::{Raft, State};
 

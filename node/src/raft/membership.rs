@@ -14,9 +14,6 @@ use ordeal_client::wire::NodeId;
 pub use ordeal_client::wire::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::compat::membership::*;
-
 /// The members of a group. Empty on a joining node that has not yet heard from the group.
 ///
 /// Invariants unless empty, checked by [`Membership::is_sound`]:

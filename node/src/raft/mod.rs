@@ -124,14 +124,11 @@ pub(crate) use readiness::NotReady;
 pub use ready::{Event, HardState, Persist, ProposeError, Ready, Role, Status, Ticket};
 pub use transfer::TransferError;
 
-#[doc(hidden)]
-pub use crate::compat::raft::*;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 use rand_pcg::Pcg32;
 
 use changes::Memberships;

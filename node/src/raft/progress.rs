@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::{Config, Index, Snapshot};
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::{MEMBERS_MAX, Membership};
 

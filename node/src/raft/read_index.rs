@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::reads::Reader;
 use super::snapshot::INDEX_MAX;

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::{Event, Index, Message, ProposeError, Raft, State};
 

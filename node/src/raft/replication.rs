@@ -4,7 +4,7 @@
 //! together are batched, and none waits for a batch to fill.
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::progress::Mode;
 use super::snapshot::STUCK_TIMEOUTS;

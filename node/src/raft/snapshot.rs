@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::changes::Memberships;
 use super::durability::Origin;

@@ -5,7 +5,7 @@
 //! finish within an election timeout, the leader resumes.
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::{Message, ProposeError, Raft, State, Term};
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::limits::CATCH_UP_TICKS_MAX;
 

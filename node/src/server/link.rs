@@ -21,7 +21,7 @@ use ordeal_client::tls::{ClientTls, Stream};
 use ordeal_client::wire::{
     DirectoryId, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId, Role, Welcome, decode,
 };
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 use serde::de::DeserializeOwned;
 use tracing::{info, warn};
 

@@ -5,12 +5,9 @@
 //! owner, has a later version.
 
 use ordeal_client::wire::{Change, Interest, Mark, RefusalReason, ShardId, Version};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::machine::Machine;
-
-#[doc(hidden)]
-pub use crate::compat::changes::*;
 
 /// A batch of changes.
 #[derive(Debug, Clone, PartialEq, Eq)]

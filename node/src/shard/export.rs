@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ordeal_client::wire::{GroupId, Mark, MoveId, Reply, SessionId, ShardId, encode};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 

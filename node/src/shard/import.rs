@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ordeal_client::wire::{GroupId, Mark, MoveId, SessionId, ShardId, Version, encode, shard_of};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::moving::{Cursor, Seal};
 use super::records::{NewValue, Record, Records, event_of, items_of, keys_of};

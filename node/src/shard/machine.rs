@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use ordeal_client::wire::txn::Txn;
 use ordeal_client::wire::{GroupId, MoveId, RefusalReason, Reply, SessionId, ShardId, Version, shard_of};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::Command;
 use super::export::{Changed, Export};

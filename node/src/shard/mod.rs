@@ -41,6 +41,3 @@ pub use machine::{Applied, EPOCH_FIRST, Leftover, Machine};
 pub(crate) use scan::ShardView;
 pub(crate) use size::{Footprint, KEY_OVERHEAD_BYTES};
 pub use snapshot::{SNAPSHOT_VERSION, SnapshotError};
-
-#[doc(hidden)]
-pub use crate::compat::shard::*;

@@ -25,9 +25,6 @@
 use ordeal_client::wire::{GroupId, Mark, MoveId, SessionId, ShardId};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::compat::moving::*;
-
 /// A position in a shard's copy. Everything before it has been received.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cursor {

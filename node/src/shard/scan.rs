@@ -2,7 +2,7 @@
 
 use ordeal_client::wire::scan::{PAGE_BYTES, PAGE_ENTRIES_MAX, PAGE_EXAMINED_MAX};
 use ordeal_client::wire::{KeyValue, RefusalReason, Scan, ScanPage, ShardId, Version};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::machine::{Held, Machine, refusal};
 use crate::kv::parts::Parts;

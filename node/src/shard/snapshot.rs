@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use ordeal_client::wire::{DecodeError, SessionId, ShardId, shard_of};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::Machine;
 use super::export::Export;

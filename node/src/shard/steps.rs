@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ordeal_client::wire::{GroupId, MoveId, MoveStage, MoveStatus, ShardId};
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::export::Export;
 use super::import::{Contents, Import, range_of};

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::StorageError;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use nix::errno::Errno;
 use ordeal_client::wire::GroupId;
-use ordeal_wal::internal::mutant;
 use ordeal_wal::media::Media;
+use ordeal_wal::mutant;
 use ordeal_wal::{Begun, Synced, Wal, WalError};
 
 use super::error::unless_full;

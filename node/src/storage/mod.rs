@@ -78,9 +78,6 @@ pub(crate) use space::{SpaceMonitor, disk_bytes};
 use crate::engine::Batch;
 use crate::raft::Recovered;
 
-#[doc(hidden)]
-pub use crate::compat::storage::*;
-
 /// Storage settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {

@@ -15,7 +15,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use ordeal_client::wire::NodeId;
-use ordeal_wal::internal::mutant;
+use ordeal_wal::mutant;
 
 use super::StorageError;
 use super::durable::{private_file, sync_dir, write_durably};

@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crc32fast::Hasher;
 use nix::errno::Errno;
 use ordeal_client::wire::{GroupId, decode, encode};
-use ordeal_wal::internal::mutant;
 use ordeal_wal::media::{unlink, unlink_at_once};
+use ordeal_wal::mutant;
 
 use super::durable::{create_dir_durably, sync_dir, write_throttled};
 use super::error::io_error;

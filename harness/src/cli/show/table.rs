@@ -1,6 +1,6 @@
 //! The table of operations that `ordeal show` prints, and its lines of JSON.
 
-use ordeal_client::internal::align;
+use ordeal_client::table::align;
 use ordeal_harness_core::internal::{Entry, HistoryContext, error_excerpt};
 use ordeal_history::display::{self, Status, moment, printable, shortened};
 use ordeal_history::formats::Caveats;

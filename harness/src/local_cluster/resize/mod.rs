@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
-use ordeal_client::internal::{GroupState, Refusal, Survey, SurveyError};
+use ordeal_client::survey::{Survey, SurveyError};
+use ordeal_client::topology::{GroupState, Refusal};
 use ordeal_client::wire::{GroupId, NodeId};
 
 use super::control::{self, NodeChange, NodeStatus, Request, Response};

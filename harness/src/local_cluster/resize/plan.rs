@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::CONTROLLER;
-use ordeal_client::internal::{FAULT_TOLERANT_VOTERS, Group, GroupState, Membership, Refusal, Topology};
+use ordeal_client::topology::{FAULT_TOLERANT_VOTERS, Group, GroupState, Membership, Refusal, Topology};
 use ordeal_client::wire::{GROUPS_MAX, GroupId, NodeId};
 use ordeal_history::display::counted;
 

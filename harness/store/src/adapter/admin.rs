@@ -1,7 +1,7 @@
 //! Shard migrations in the built-in store: requests them, waits, and verifies them by the controller's
 //! configuration.
 
-use ordeal_client::internal::creation;
+use ordeal_client::creation;
 use ordeal_client::wire::{
     AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, Owner, RejectReason, ShardId,
 };

@@ -51,7 +51,7 @@ impl Comparison {
             };
             let table = std::iter::once(header.map(str::to_owned)).chain(rows[..count].iter().map(shorten));
             let _ = writeln!(text, "\n{title}{}", if rows.is_empty() { ": none" } else { "" });
-            for line in ordeal_client::internal::align(&Vec::from_iter(table), 0..0).lines() {
+            for line in ordeal_client::table::align(&Vec::from_iter(table), 0..0).lines() {
                 let _ = writeln!(text, "  {line}");
             }
             if count < rows.len() {
@@ -117,7 +117,7 @@ impl Comparison {
         }
         let mut text =
             format!("\n{SETTINGS_TITLE}{}\n", if self.settings.is_empty() { ": none" } else { "" });
-        for line in ordeal_client::internal::align(&table, 0..0).lines() {
+        for line in ordeal_client::table::align(&table, 0..0).lines() {
             let _ = writeln!(text, "  {line}");
         }
         text + &long_values
