@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ordeal_client::cli::KvArgs;
-use ordeal_harness::cli::{ExtraCommand, HarnessCommand};
+use ordeal_harness::cli::HarnessCommand;
 use ordeal_harness::lab::sandbox::exec;
 use ordeal_mapreduce::cli::MrArgs;
 use ordeal_node::cli::NodeArgs;
@@ -32,8 +32,6 @@ struct Ordeal {
 enum Command {
     #[command(flatten)]
     Harness(HarnessCommand),
-    #[command(flatten)]
-    Extra(ExtraCommand),
     /// Read and write keys of a cluster.
     Kv(KvArgs),
     /// Run a MapReduce job.
@@ -87,7 +85,6 @@ fn main() -> ExitCode {
         #[cfg(feature = "mutants")]
         Command::Mutants(args) => mutants::run(&args),
         Command::Harness(command) => command.execute(),
-        Command::Extra(command) => command.execute(),
         Command::Kv(args) => ordeal_client::cli::run(args),
         Command::Mr(args) => ordeal_mapreduce::cli::run(*args),
         Command::Node(args) => ordeal_node::cli::run(args, allocator::fit),

@@ -23,7 +23,6 @@
 //! files.
 
 pub mod cli;
-mod compat;
 pub mod doctor;
 mod export;
 pub mod local_cluster;
@@ -57,6 +56,3 @@ pub use ordeal_history::models::ModelKind;
 pub use ordeal_history::{Budget, Verdict};
 pub use plan::{Fault, FaultKind, Victims};
 pub use test::{BuiltinWorkload, Outcome, Test, TestResult};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

@@ -1,5 +1,3 @@
 //! Workloads, and the client threads that run them. The crate's root has the traits for your own.
 
-#[doc(hidden)]
-pub use crate::compat::Workload;
 pub use ordeal_harness_core::workload::*;

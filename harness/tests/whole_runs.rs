@@ -7,7 +7,7 @@ mod runner;
 
 use std::fs::OpenOptions;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -17,14 +17,15 @@ use ordeal_harness::artifacts::{Event, RunState, RunVerdict, Stop, Store, Summar
 use ordeal_harness::cli::HarnessCommand;
 use ordeal_harness::lab::{self, Choice, LabKind, NetChoice};
 use ordeal_harness::latch::Latch;
-use ordeal_harness::plan::{FaultKind, ReadLevel, Settings, WorkloadKind};
+use ordeal_harness::plan::{FaultKind, ReadLevel, Settings, WorkloadKind, draw};
 use ordeal_harness::report::text;
 use ordeal_harness::run::interrupt::Interrupt;
 use ordeal_harness::run::progress::Screen;
 use ordeal_harness::run::replay::Replay;
-use ordeal_harness::run::{RunConfig, execute_in};
 use ordeal_harness::scenario::{ScenarioContext, find, perform};
+use ordeal_harness::system::System;
 use ordeal_harness::verdict::{RunFacts, conclude};
+use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, TestSpec};
 use ordeal_history::Budget;
 
 /// The harness's command line.
@@ -100,16 +101,39 @@ fn main() -> ExitCode {
     }
 }
 
+/// A run of the fake store, whose faults are drawn from its settings.
+struct Case {
+    settings: Settings,
+    checks: Checks,
+    store: PathBuf,
+}
+
+impl Case {
+    fn run(&self, system: Arc<dyn System>) -> anyhow::Result<Summary> {
+        let environment = Environment { net: NetChoice::Proxy, ..Environment::at(self.store.clone()) };
+        let entries = draw(&self.settings).entries;
+        let spec =
+            TestSpec::new(Arc::new(system), Layer::default(), self.settings.clone(), &entries, environment);
+        let mut spec = spec.map_err(|failure| failure.error)?;
+        spec.is_written = false;
+        spec.node_bin = "/proc/self/exe".into();
+        spec.checks = self.checks.clone();
+        spec.run(proxy(), &Screen::new())
+    }
+}
+
 /// Returns a configuration in which the harness injects no faults.
-fn without_faults(store: &Path, time_ms: u64) -> RunConfig {
+fn without_faults(store: &Path, time_ms: u64) -> Case {
     let mut config = config(store, WorkloadKind::Register);
     config.settings.faults = vec![];
     config.settings.time_ms = time_ms;
     config
 }
 
-fn config(store: &Path, workload: WorkloadKind) -> RunConfig {
-    RunConfig {
+fn config(store: &Path, workload: WorkloadKind) -> Case {
+    Case {
+        store: store.to_owned(),
+        checks: Checks::default(),
         settings: Settings {
             seed: 7,
             nodes: 3,
@@ -125,30 +149,24 @@ fn config(store: &Path, workload: WorkloadKind) -> RunConfig {
             shards: 1,
             op_timeout_ms: 500,
         },
-        written: None,
-        left_out: vec![],
-        store: store.to_owned(),
-        net: NetChoice::Proxy,
-        node_bin: "/proc/self/exe".into(),
-        node_args: vec![],
-        budget: Budget::default(),
-        require_ops: None,
-        require: vec![],
-        stop_at_violation: false,
-        pcap: false,
     }
 }
 
-fn run_fake(config: &RunConfig, bug: Bug) -> Summary {
-    execute_in(config, proxy(), Arc::new(FakeStore::new(bug))).expect("the run can begin")
+fn run_fake(config: &Case, bug: Bug) -> Summary {
+    config.run(Arc::new(FakeStore::new(bug))).expect("the run can begin")
 }
 
 fn proxy() -> Choice {
-    Choice { kind: LabKind::Proxy, why: "chosen by the test".to_owned(), pids: false, untreated: None }
+    Choice {
+        kind: LabKind::Proxy,
+        why: "chosen by the test".to_owned(),
+        pids: false,
+        impairment_obstacle: None,
+    }
 }
 
 /// Checks the artifacts that every run leaves, and returns its report.
-fn check_stored(config: &RunConfig, summary: &Summary) -> String {
+fn check_stored(config: &Case, summary: &Summary) -> String {
     let run = Store::at(&config.store).find("latest").expect("latest leads to the run");
     assert_eq!(run.state().unwrap(), RunState::Judged(Box::new(summary.clone())));
     assert_eq!(run.read_plan().unwrap().settings, config.settings);
@@ -164,7 +182,7 @@ fn refuses_changes() {
     let mut config = config(dir.path(), WorkloadKind::Register);
     config.settings.faults.push(FaultKind::Members);
     let fake = Arc::new(FakeStore::new(Bug::None));
-    let error = execute_in(&config, proxy(), fake).expect_err("it is refused").to_string();
+    let error = config.run(fake).expect_err("it is refused").to_string();
     assert!(
         error.contains("`members`") && error.contains("fake store") && error.contains("hint:"),
         "{error}"
@@ -269,7 +287,7 @@ fn never_starts() {
 fn requirement() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = without_faults(dir.path(), 1_000);
-    config.require_ops = Some(1_000_000);
+    config.checks.require_ops = Some(1_000_000);
     let summary = run_fake(&config, Bug::None);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 14), "{summary:#?}");
     check_stored(&config, &summary);
@@ -281,11 +299,11 @@ fn requirement() {
 }
 
 /// Returns a configuration with one kill and enough time to recover.
-fn with_kills(store: &Path, require: &[&str]) -> RunConfig {
+fn with_kills(store: &Path, require: &[&str]) -> Case {
     let mut config = config(store, WorkloadKind::Register);
     config.settings.faults = vec![FaultKind::Kill];
     config.settings.time_ms = 6_000;
-    config.require = require.iter().map(|text| text.parse().expect("a requirement")).collect();
+    config.checks.require = require.iter().map(|text| text.parse().expect("a requirement")).collect();
     config
 }
 
@@ -310,8 +328,8 @@ fn slow_recovery() {
         panic!("one kind")
     };
     let ns = |wait: Option<Wait>| wait.expect("it is measured").ns;
-    assert!(ns(worst.absence.gap) >= ns(worst.absence.recover), "{worst:?}");
-    assert!(worst.absence.lost_permille > Some(0), "{worst:?}");
+    assert!(ns(worst.metrics.gap) >= ns(worst.metrics.recover), "{worst:?}");
+    assert!(worst.metrics.lost_permille > Some(0), "{worst:?}");
     assert!(check_stored(&config, &summary).contains("<h2>Availability</h2>"));
     assert_eq!(recheck(dir.path()), ExitCode::from(15), "the requirement is stored");
 }
@@ -328,11 +346,11 @@ fn fast_recovery() {
 }
 
 /// Runs until the first violation, if there is one.
-fn until_violation(store: &Path, bug: Bug) -> (RunConfig, Summary) {
+fn until_violation(store: &Path, bug: Bug) -> (Case, Summary) {
     let mut config = config(store, WorkloadKind::Register);
     config.settings.time_ms = 10_000;
     config.settings.faults = vec![];
-    config.stop_at_violation = true;
+    config.checks.stop_at_violation = true;
     let summary = run_fake(&config, bug);
     (config, summary)
 }
@@ -359,7 +377,7 @@ fn stopped() {
 fn not_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path(), WorkloadKind::Register);
-    config.stop_at_violation = true;
+    config.checks.stop_at_violation = true;
     let summary = run_fake(&config, Bug::None);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 0), "{summary:#?}");
     assert_eq!(summary.stopped, None);

@@ -49,7 +49,7 @@ fn with_script(store: &TempDir, script: fn(&mut NemesisContext<'_>) -> Step) -> 
 }
 
 fn pause(node: NodeId) -> Fault {
-    Fault::Pause { victims: Victims::Nodes(vec![node]) }
+    Fault::pause(Victims::Nodes(vec![node]))
 }
 
 #[track_caller]
@@ -145,7 +145,7 @@ fn an_episode_that_asks_for_the_impossible_is_an_error() {
     assert_refused(with_script(&store, |cluster| cluster.isolate(&[NodeId(9)])), "no node n9");
     assert_refused(with_script(&store, |cluster| cluster.crash(&[NodeId(9)]).map(drop)), "no node n9");
     let nested = |cluster: &mut NemesisContext<'_>| {
-        cluster.inject(&Fault::Episode { name: "transfer".to_owned(), seed: 1 }).map(drop)
+        cluster.inject(&Fault::remove(Victims::Nodes(vec![NodeId(1)]))).map(drop)
     };
     assert_refused(with_script(&store, nested), "not a fault that an episode can inject");
 }

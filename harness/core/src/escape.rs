@@ -39,7 +39,7 @@ pub fn markdown_block(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Strin
 }
 
 /// Keeps the first and the last characters, `chars_max` in all.
-pub(crate) fn ends(text: &str, chars_max: usize) -> String {
+pub fn ends(text: &str, chars_max: usize) -> String {
     if text.chars().count() <= chars_max {
         return text.to_owned();
     }
@@ -48,7 +48,7 @@ pub(crate) fn ends(text: &str, chars_max: usize) -> String {
 }
 
 /// Keeps the last `chars_max` characters, where appended values differ.
-pub(crate) fn tail(text: &str, chars_max: usize) -> String {
+pub fn tail(text: &str, chars_max: usize) -> String {
     if text.len() <= chars_max {
         return text.to_owned();
     }

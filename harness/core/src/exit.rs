@@ -48,7 +48,7 @@ impl Cause {
     }
 
     /// Returns its position in [`Cause::BY_RANK`].
-    pub(crate) fn rank(self) -> usize {
+    pub fn rank(self) -> usize {
         Cause::BY_RANK.iter().position(|cause| *cause == self).expect("every cause has a rank")
     }
 

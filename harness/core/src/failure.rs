@@ -1,4 +1,4 @@
-//! The error of a command.
+//! The errors of a command.
 
 use crate::exit::Cause;
 
@@ -14,4 +14,17 @@ impl Failure {
     pub fn of<E: Into<anyhow::Error>>(cause: Cause) -> impl Fn(E) -> Failure {
         move |error| Failure { cause, error: error.into() }
     }
+}
+
+/// An invalid setting.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}\nhint: {hint}")]
+pub struct SettingsError {
+    message: String,
+    hint: String,
+}
+
+/// Refuses a setting.
+pub fn invalid<T>(message: impl Into<String>, hint: impl Into<String>) -> Result<T, SettingsError> {
+    Err(SettingsError { message: message.into(), hint: hint.into() })
 }

@@ -8,7 +8,4 @@ pub use ordeal_harness_lab::{
     LabKind, Link, NetChoice, PROBE_TIMEOUT, ProxyLab, SILENCE, Shape, Tally, Traffic, all_links, apart,
     choose, clocks, corruption, disk, is_inside, limits, net, open, reexec_inside, sandbox,
 };
-pub(crate) use ordeal_harness_lab::{directory, image, machine, procfs, router, stalls, tracer};
-
-#[doc(hidden)]
-pub use crate::compat::lab::*;
+pub use ordeal_harness_lab::{directory, image, machine, procfs, router, stalls, tracer};

@@ -13,27 +13,23 @@
 //! The adapter of the built-in store depends on this crate, so nothing here can name it. `internal` is
 //! for the harness's other crates and may change, as may hidden methods outside `compat`.
 
+#![expect(missing_docs, reason = "private to the workspace")]
+
 pub mod artifacts;
 pub mod cluster;
-mod compat;
-#[expect(missing_docs, reason = "exported only by `internal`")]
 mod crash_test;
 mod escape;
 pub mod exit;
-#[expect(missing_docs, reason = "exported only by `internal`")]
 mod failure;
-#[doc(hidden)]
 pub mod internal;
 pub mod lab;
 mod observe;
 pub mod op;
 pub mod plan;
-#[expect(missing_docs, reason = "exported only by `internal`")]
 mod problem;
 pub mod report;
 mod restart;
 pub mod run;
-#[expect(missing_docs, reason = "exported only by `internal`")]
 mod secrets;
 pub mod system;
 mod terminal;

@@ -21,7 +21,7 @@ const SUBJECT_CHARS_MAX: usize = 200;
 
 /// The waits of one thread. The default shows nothing.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Waits {
+pub struct Waits {
     output: Output,
     /// Their descriptions, the outermost first.
     subjects: Arc<Mutex<Vec<String>>>,
@@ -29,7 +29,7 @@ pub(crate) struct Waits {
 
 /// A wait, which ends when this is dropped.
 #[must_use]
-pub(crate) struct Wait {
+pub struct Wait {
     waits: Waits,
     depth: usize,
     ended: Arc<Latch>,
@@ -45,12 +45,12 @@ enum Output {
 
 impl Waits {
     /// Shows each wait at once beside the spinner, or without one prints a line about each long wait.
-    pub(crate) fn shown(spinner: Option<ProgressBar>) -> Waits {
+    pub fn shown(spinner: Option<ProgressBar>) -> Waits {
         Waits { output: spinner.map_or(Output::Lines, Output::Spinner), ..Waits::default() }
     }
 
     /// Begins a wait. `subject` completes "waiting for".
-    pub(crate) fn begin(&self, subject: &str) -> Wait {
+    pub fn begin(&self, subject: &str) -> Wait {
         let depth = {
             let mut subjects = self.subjects.locked();
             subjects.push(String::new());
@@ -69,13 +69,13 @@ impl Waits {
     }
 
     /// Runs `work` as a wait for `subject`.
-    pub(crate) fn during<T>(&self, subject: &str, work: impl FnOnce() -> T) -> T {
+    pub fn during<T>(&self, subject: &str, work: impl FnOnce() -> T) -> T {
         let _wait = self.begin(subject);
         work()
     }
 
     /// Prints a permanent line about a wait that was in vain.
-    pub(crate) fn note(&self, line: &str) {
+    pub fn note(&self, line: &str) {
         match &self.output {
             Output::None => {}
             Output::Spinner(spinner) => spinner.suspend(|| say(line)),
@@ -105,7 +105,7 @@ impl Waits {
 
 impl Wait {
     /// Changes what the wait is for.
-    pub(crate) fn set(&self, subject: &str) {
+    pub fn set(&self, subject: &str) {
         if let Some(own) = self.waits.subjects.locked().get_mut(self.depth) {
             *own = head(&one_line(subject), SUBJECT_CHARS_MAX);
         }

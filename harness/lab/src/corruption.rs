@@ -29,9 +29,6 @@ use super::sandbox::command::run_lab_exec;
 use crate::mask;
 use crate::text::write_name;
 
-#[doc(hidden)]
-pub use crate::compat::corruption::*;
-
 const SECTOR: usize = 512;
 const BLOCK: usize = 4096;
 /// The number of most recent blocks to spare, up to half of all blocks. It far exceeds one write.
@@ -59,7 +56,6 @@ pub enum Corruption {
 
 /// One class of files to corrupt. If it holds too little data, any file is corrupted instead.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Target {
     /// The masked path.
     pub class: String,
@@ -96,7 +92,6 @@ pub fn backup_and_corrupt(dir: &Path, suffixes: &str, kind: Corruption, seed: u6
 }
 
 /// Like [`backup_and_corrupt`], for one class of files.
-#[doc(hidden)]
 pub fn corrupt(
     dir: &Path,
     suffixes: &str,
@@ -112,7 +107,6 @@ pub fn corrupt(
 }
 
 /// Returns the classes of the files that are not empty and have one of the `suffixes`.
-#[doc(hidden)]
 pub fn classes(dir: &Path, suffixes: &str) -> anyhow::Result<Vec<String>> {
     Ok(serde_json::from_slice(&run(&["classes".into(), dir.into(), suffixes.into()])?)?)
 }

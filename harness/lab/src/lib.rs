@@ -10,42 +10,29 @@
 //! not the rest of the harness. The small modules that both need, such as [`rng`] and [`latch`], are therefore here too.
 //! Hidden items outside `compat` are for the harness's other crates, and may change in any release.
 
+#![expect(missing_docs, reason = "private to the workspace")]
+
 pub mod clocks;
-#[doc(hidden)]
-pub mod compat;
 pub mod corruption;
-#[doc(hidden)]
 pub mod directory;
 pub mod disk;
 pub mod exec;
-#[doc(hidden)]
 pub mod image;
 pub mod latch;
 pub mod limits;
-#[doc(hidden)]
 pub mod machine;
-#[doc(hidden)]
 pub mod mask;
 pub mod net;
-#[doc(hidden)]
 pub mod node_id;
-#[doc(hidden)]
 pub mod procfs;
 pub mod rng;
-#[doc(hidden)]
 pub mod router;
 pub mod sandbox;
-#[doc(hidden)]
 pub mod seccomp;
-#[doc(hidden)]
 pub mod stalls;
-#[doc(hidden)]
 pub mod text;
-#[doc(hidden)]
 pub mod threads;
-#[doc(hidden)]
 pub mod tracer;
-#[doc(hidden)]
 pub mod units;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,7 +121,12 @@ pub trait Lab: Send + Sync {
     ///
     /// # Errors
     /// If the backend does not support the impairment, or the kernel refuses it.
-    fn treat(&self, _links: &BTreeSet<Link>, impairment: &Impairment, _seed: u64) -> anyhow::Result<()> {
+    fn impair_alike(
+        &self,
+        _links: &BTreeSet<Link>,
+        impairment: &Impairment,
+        _seed: u64,
+    ) -> anyhow::Result<()> {
         anyhow::ensure!(impairment.is_none(), "the {} backend cannot impair packets", self.kind());
         Ok(())
     }
@@ -143,7 +135,7 @@ pub trait Lab: Send + Sync {
     ///
     /// # Errors
     /// If the probes show anything else.
-    fn prove_treated(&self, _links: &BTreeSet<Link>, _impairment: &Impairment) -> anyhow::Result<String> {
+    fn prove_impairment(&self, _links: &BTreeSet<Link>, _impairment: &Impairment) -> anyhow::Result<String> {
         Ok("this backend cannot impair packets".to_owned())
     }
 
@@ -158,7 +150,7 @@ pub trait Lab: Send + Sync {
             links.values().all(|(other, _)| *other == impairment),
             "this network supports one impairment at a time"
         );
-        self.treat(&links.keys().copied().collect(), &impairment, seed)
+        self.impair_alike(&links.keys().copied().collect(), &impairment, seed)
     }
 
     /// Resets the TCP connections that are open on these links, and returns the number of sockets that it has aborted.
@@ -182,7 +174,7 @@ pub trait Lab: Send + Sync {
     /// # Errors
     /// If a probe shows otherwise.
     fn prove_hold(&self, links: &BTreeSet<Link>, held: bool) -> anyhow::Result<String> {
-        self.prove_treated(links, &Impairment { hold: held, ..Impairment::default() })
+        self.prove_impairment(links, &Impairment { hold: held, ..Impairment::default() })
     }
 
     /// Starts recording packets.

@@ -1,4 +1,3 @@
 //! Node ids are the one wire type that every system shares, so general modules import them from here.
 
-#[doc(hidden)]
 pub use ordeal_client::wire::NodeId;

@@ -21,7 +21,7 @@ use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, 
 use crate::artifacts::Store;
 use crate::lab::disk::DiskModel;
 use crate::lab::{self, LabKind, NetChoice};
-use crate::plan::{FaultKind, FaultSet, Script, Strategy};
+use crate::plan::{FaultKind, FaultSelection, Script, Strategy};
 use crate::rng::fresh_seed;
 use crate::run::adapter;
 use crate::run::replay::{Entry, enter};
@@ -200,7 +200,7 @@ impl CrashTestArgs {
         Ok(Request {
             flags,
             schedule: None,
-            faults: FaultSet::Named(vec![FaultKind::Kill, FaultKind::Power]).into(),
+            faults: FaultSelection::of([FaultKind::Kill, FaultKind::Power]),
             checks: Checks::default(),
             environment: Environment::at(self.store.store.clone()),
         })

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use crate::plan::FaultSupport;
 use anyhow::{Context, anyhow, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum, value_parser};
@@ -17,7 +18,7 @@ use ordeal_history::display::shell_word;
 
 use super::run::{Output, execute_request};
 use super::{CommandResult, Failure, StoreArgs, set_up_error, usage_error};
-use crate::plan::{FaultKind, FaultSet, KEYS_MAX, Options, Overrides, Strategy, WorkloadKind};
+use crate::plan::{FaultKind, FaultSelection, KEYS_MAX, Options, Overrides, Strategy, WorkloadKind};
 use crate::run::hint;
 use crate::run::progress::say;
 
@@ -146,7 +147,7 @@ impl TestArgs {
     }
 
     /// Returns the settings without the seed, and the fault kinds.
-    fn settings(&self) -> Result<(Layer, FaultSet), Failure> {
+    fn settings(&self) -> Result<(Layer, FaultSelection), Failure> {
         let mut parameters = self.parameters.clone();
         if self.node_count.is_some() {
             parameters.nodes.clear();
@@ -207,17 +208,17 @@ fn read_nodes(path: &Path) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-fn faults(nemesis: &[Nemesis], nodes: u32) -> FaultSet {
+fn faults(nemesis: &[Nemesis], nodes: u32) -> FaultSelection {
     let mut kinds = BTreeSet::from_iter(nemesis.iter().filter_map(|it| it.kind()));
     if kinds.is_empty() && !nemesis.is_empty() {
         kinds.extend([FaultKind::Partition, FaultKind::Packets, FaultKind::Pause]);
     }
     // Maelstrom accepts partitions of one node.
     kinds.retain(|kind| {
-        let reason = kind.unsupported(nodes, 1);
+        let reason = FaultSupport::of(nodes, 1).obstacle(*kind, true);
         reason.inspect(|reason| say(&format!("warning: no {kind} faults: {reason}"))).is_none()
     });
-    FaultSet::Named(kinds.into_iter().collect())
+    FaultSelection::of(kinds)
 }
 
 pub(super) fn workloads() -> impl TypedValueParser<Value = WorkloadKind> {

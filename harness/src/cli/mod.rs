@@ -45,24 +45,6 @@ use crate::local_cluster;
 use crate::local_cluster::ClusterArgs;
 use crate::run::progress::{explain, say};
 
-pub use self::catalog::CatalogArgs;
-pub use self::check::CheckArgs;
-pub use self::compare::CompareArgs;
-pub use self::convert::ConvertArgs;
-pub use self::crash_test::CrashTestArgs;
-pub use self::export::ExportArgs;
-pub use self::list::ListArgs;
-pub use self::logs::LogsArgs;
-pub use self::maelstrom::MaelstromArgs;
-pub use self::nightly::NightlyArgs;
-pub use self::replay::ReplayArgs;
-pub use self::report::ReportArgs;
-pub use self::run::RunArgs;
-pub use self::serve::ServeArgs;
-pub use self::show::ShowArgs;
-pub use self::shrink::ShrinkArgs;
-pub use self::system::SystemArgs;
-
 /// The commands of the harness.
 #[derive(Debug, Subcommand)]
 pub enum HarnessCommand {
@@ -94,6 +76,16 @@ pub enum HarnessCommand {
     System(system::SystemArgs),
     /// Show what this machine supports, and how to install the rest
     Doctor(DoctorArgs),
+    /// Check a command or a server on the disk states that a crash can leave
+    CrashTest(Box<crash_test::CrashTestArgs>),
+    /// Print a run's logs, faults and leader changes on one clock
+    Logs(logs::LogsArgs),
+    /// Write a bug report that reproduces a failure on another machine
+    Export(export::ExportArgs),
+    /// Browse the results in a web browser, and follow runs in progress
+    Serve(serve::ServeArgs),
+    /// Compare two runs: settings, verdicts, errors, latency and logs
+    Compare(compare::CompareArgs),
 }
 
 impl HarnessCommand {
@@ -117,46 +109,17 @@ impl HarnessCommand {
             }
             HarnessCommand::System(args) => system::execute(&args),
             HarnessCommand::Doctor(args) => Ok(doctor::run(&args)),
+            HarnessCommand::CrashTest(args) => crash_test::execute(&args),
+            HarnessCommand::Logs(args) => logs::execute(&args),
+            HarnessCommand::Export(args) => export::execute(&args),
+            HarnessCommand::Serve(args) => serve::execute(&args),
+            HarnessCommand::Compare(args) => compare::execute(&args),
         };
-        exit_code(result)
-    }
-}
-
-/// The commands that came after [`HarnessCommand`] was released, which cannot get more variants.
-#[derive(Debug, Subcommand)]
-#[non_exhaustive]
-pub enum ExtraCommand {
-    /// Check a command or a server on the disk states that a crash can leave
-    CrashTest(Box<crash_test::CrashTestArgs>),
-    /// Print a run's logs, faults and leader changes on one clock
-    Logs(logs::LogsArgs),
-    /// Write a bug report that reproduces a failure on another machine
-    Export(export::ExportArgs),
-    /// Browse the results in a web browser, and follow runs in progress
-    Serve(serve::ServeArgs),
-    /// Compare two runs: settings, verdicts, errors, latency and logs
-    Compare(compare::CompareArgs),
-}
-
-impl ExtraCommand {
-    /// Runs the command and returns its exit code.
-    #[must_use]
-    pub fn execute(self) -> ExitCode {
-        exit_code(match self {
-            ExtraCommand::CrashTest(args) => crash_test::execute(&args),
-            ExtraCommand::Logs(args) => logs::execute(&args),
-            ExtraCommand::Export(args) => export::execute(&args),
-            ExtraCommand::Serve(args) => serve::execute(&args),
-            ExtraCommand::Compare(args) => compare::execute(&args),
+        result.unwrap_or_else(|failure| {
+            say(&format!("error: {}", explain(&failure.error)));
+            ExitCode::from(failure.cause.code())
         })
     }
-}
-
-fn exit_code(result: CommandResult) -> ExitCode {
-    result.unwrap_or_else(|failure| {
-        say(&format!("error: {}", explain(&failure.error)));
-        ExitCode::from(failure.cause.code())
-    })
 }
 
 /// This and the next two give an error the exit code of its [`Cause`].

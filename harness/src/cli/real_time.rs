@@ -15,7 +15,7 @@ use crate::lab::clocks::Speed;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::latch::Latch;
 use crate::nightly::skipped_replays;
-use crate::plan::{Script, kinds};
+use crate::plan::{Script, timed_families};
 use crate::run::child::{ALL_FAILURES, SKIP_REPLAY_VARIABLE};
 use crate::run::interrupt::Interrupt;
 use crate::run::pool::Pool;
@@ -67,7 +67,8 @@ fn replay(
     record.candidate_faults = Some(candidate_faults(&original.script, original.window_ms));
     // A change of members or shards cannot simply be made again.
     let faults = &original.script.faults;
-    let is_once = !has_episodes(faults) && kinds(faults).iter().any(|it| it.is_change() || it.is_of_groups());
+    let is_once =
+        !has_episodes(faults) && timed_families(faults).iter().any(|it| it.is_change() || it.is_of_groups());
     (original.options.speed, original.options.repeat) = (Some(Speed::REAL), Some(!is_once));
     let mut pool = Pool::new(&original, net, store.clone(), Some(1))?;
     pool.abandon_at = Some(since + TIME_MAX);

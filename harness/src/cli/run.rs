@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::plan::FaultSelection;
 use clap::{Args, Command, Id};
 use ordeal_harness_core::internal::spec::{self, Checks, Environment, Request, ScheduleFile, TestSpec};
-use ordeal_harness_core::internal::{KindSet, Limit, Memories, NodeNames};
+use ordeal_harness_core::internal::{KindSet, Memories, NodeNames, Requirement};
 use ordeal_history::Budget;
 
 use super::output::{print, print_json};
@@ -78,7 +78,7 @@ pub struct RunArgs {
     /// time without a success on a shard), lost (share of throughput), recover (from its end to a success on
     /// every shard), normal (from its end to normal throughput)
     #[arg(long, value_name = "ASSERTION", value_delimiter = ',', help_heading = "Checking")]
-    require: Vec<Limit>,
+    require: Vec<Requirement>,
     /// Check online, freeze all nodes within 100 ms of the first violation, save their state in the run's
     /// `stopped` directory and end the run. Uses the register workload
     #[arg(long, help_heading = "Checking")]

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ordeal_harness_core::internal::{Limit, RunResult, has_episodes, millis, printable, repeated};
+use ordeal_harness_core::internal::{Requirement, RunResult, has_episodes, millis, printable, repeated};
 use ordeal_history::display::{counted, shell_word};
 
 use super::output::print;
@@ -13,7 +13,7 @@ use super::{CommandResult, StoreArgs, input_error, set_up_error, time};
 use crate::artifacts::{LATEST, Reproduction, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
-use crate::plan::{Options, Script, kinds, seconds};
+use crate::plan::{Options, Script, seconds, timed_families};
 use crate::run::pool::Pool;
 use crate::run::progress::{explain, say};
 use crate::run::replay::{Replay, has, shown_ms, window_ms};
@@ -100,7 +100,9 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     }
     // A change of members or shards cannot simply be made again.
     let faults = &original.script.faults;
-    if !has_episodes(faults) && kinds(faults).iter().any(|kind| kind.is_change() || kind.is_of_groups()) {
+    if !has_episodes(faults)
+        && timed_families(faults).iter().any(|kind| kind.is_change() || kind.is_of_groups())
+    {
         original.window_ms = None;
     }
     // The diagnosis may be about another problem.
@@ -163,7 +165,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
 }
 
 /// Returns the command that runs the schedule in `file` with these requirements.
-pub(super) fn command<'a>(file: &str, required: impl Iterator<Item = &'a Limit>) -> String {
+pub(super) fn command<'a>(file: &str, required: impl Iterator<Item = &'a Requirement>) -> String {
     required.fold(format!("ordeal run --schedule {}", shell_word(file)), |command, required| {
         format!("{command} --require {}", shell_word(&required.to_string()))
     })
@@ -367,7 +369,7 @@ mod tests {
 
     #[test]
     fn the_command_is_quoted() {
-        let required: Limit = "kill.lost<30%".parse().expect("a requirement");
+        let required: Requirement = "kill.lost<30%".parse().expect("a requirement");
         let command = command("/my runs/shrunk", [&required].into_iter());
         assert_eq!(command, "ordeal run --schedule '/my runs/shrunk' --require 'kill.lost<30%'");
     }

@@ -210,7 +210,7 @@ fn the_time_flag_truncates_a_schedule() {
         let Top { command: HarnessCommand::Run(args) } = Top::try_parse_from(argv).unwrap() else {
             panic!("a run")
         };
-        let written = resolved(&args).expect("a schedule").plan().faults;
+        let written = resolved(&args).expect("a schedule").plan().entries;
         Vec::from_iter(written.iter().map(|planned| (planned.at_ms, planned.for_ms)))
     };
     assert_eq!(faults(&["--time", "3s"]), [(1_000, 2_000)]);
@@ -412,9 +412,9 @@ fn a_replay_that_missed_faults_is_inconclusive() {
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("null")));
     let failed = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
     run.write_summary(&failed).unwrap();
-    run.write_schedule(&Script { asked: Overrides::of(&plan().settings), faults: plan().faults }, "")
+    run.write_schedule(&Script { asked: Overrides::of(&plan().settings), faults: plan().entries }, "")
         .unwrap();
-    let choice = Choice { kind: LabKind::Proxy, why: String::new(), pids: false, untreated: None };
+    let choice = Choice { kind: LabKind::Proxy, why: String::new(), pids: false, impairment_obstacle: None };
     let original = Replay::of(&run, choice).unwrap();
     let mut other = Summary { exit: 0, findings: vec![], ..failed.clone() };
     assert!(!original.is_inconclusive(&other), "it had its faults, and did not fail");
@@ -431,7 +431,8 @@ fn the_uniform_strategy_has_the_documented_defaults() {
     // A test cannot enter namespaces or re-execute itself as the binary does, so packet and clock faults may
     // be unavailable here.
     let capabilities = crate::run::capabilities(5, 1, crate::lab::NetChoice::Auto);
-    let is_available = |kind: &FaultKind| !kind.is_of_groups() && capabilities.lack(*kind).is_none();
-    let single_group_kinds = FaultKind::ALL.into_iter().filter(is_available);
-    assert!(plan.settings.faults.iter().copied().eq(single_group_kinds) && plan.faults.len() >= 25);
+    let is_available =
+        |kind: &FaultKind| !kind.is_of_groups() && capabilities.obstacle(*kind, true).is_none();
+    let single_group_kinds = FaultKind::families().filter(is_available);
+    assert!(plan.settings.faults.iter().copied().eq(single_group_kinds) && plan.entries.len() >= 25);
 }

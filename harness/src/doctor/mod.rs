@@ -298,7 +298,7 @@ fn network(trial: Trial) -> Vec<Check> {
             Err(anyhow::anyhow!("{why}; runs leave `packets` out of their faults")),
         )
     };
-    checks.push(match trial.untreated {
+    checks.push(match trial.impairment_obstacle {
         None if !is_complete => missing("an earlier step failed"),
         None => {
             check(PACKETS_CHECK, State::Missing, Ok("NFQUEUE has an effect: `--faults packets`".to_owned()))

@@ -85,12 +85,12 @@ impl Lab for Forwarded {
         self.inner.survey(silent, timeout)
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
-        self.inner.treat(links, impairment, seed)
+    fn impair_alike(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
+        self.inner.impair_alike(links, impairment, seed)
     }
 
-    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
-        self.inner.prove_treated(links, impairment)
+    fn prove_impairment(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+        self.inner.prove_impairment(links, impairment)
     }
 
     fn impair(&self, links: &Impairments) -> anyhow::Result<()> {

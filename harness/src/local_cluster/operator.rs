@@ -127,7 +127,7 @@ impl Operator<'_> {
 
     fn inject(&mut self, line: &str) -> anyhow::Result<()> {
         let given = self.faults.parse(line)?;
-        if given.fault.kind.family.is_of_disks() && self.running.disks == Disks::Plain {
+        if given.fault.kind.family().is_of_disks() && self.running.disks == Disks::Plain {
             bail!(
                 "{} faults need the simulated disk\nhint: start a new cluster with: ordeal cluster up --simulated-disk --dir NEW",
                 given.fault.kind

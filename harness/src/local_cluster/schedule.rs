@@ -9,7 +9,7 @@ use ordeal_harness_core::internal::{CALM_MS, FILE_NAME, NodeNames};
 
 use super::control::{self, Request};
 use super::dir_flag;
-use crate::plan::{Options, Overrides, PlannedFault, Script};
+use crate::plan::{Entry, Options, Overrides, Script};
 use crate::system::{ExternalSystem, System};
 
 const FILE: &str = "faults.schedule";
@@ -42,8 +42,8 @@ impl ScheduleFile {
     }
 
     /// The schedule of the last start stays until this one has a fault.
-    pub(super) fn save(&self, faults: Vec<PlannedFault>) -> anyhow::Result<()> {
-        let Some(end_ms) = faults.iter().map(PlannedFault::until_ms).max() else { return Ok(()) };
+    pub(super) fn save(&self, faults: Vec<Entry>) -> anyhow::Result<()> {
+        let Some(end_ms) = faults.iter().map(Entry::until_ms).max() else { return Ok(()) };
         let time = Some(Duration::from_secs((end_ms + CALM_MS).div_ceil(1_000)));
         let script = Script { asked: Overrides { time, ..self.overrides.clone() }, faults };
         let temporary = self.path.with_added_extension("new");

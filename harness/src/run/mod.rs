@@ -9,8 +9,6 @@ pub(crate) mod pool;
 pub(crate) mod preflight;
 pub mod replay;
 
-#[doc(hidden)]
-pub use crate::compat::again;
 pub use ordeal_harness_core::run::*;
 
 use std::sync::Arc;
@@ -33,26 +31,6 @@ pub enum Ended {
     Elsewhere(u8),
     /// It ran in this process.
     Here(Box<Summary>),
-}
-
-/// Executes a run.
-///
-/// # Errors
-/// If the run cannot start, for lack of a network backend or a store. Later errors are in the summary.
-pub fn execute(config: &RunConfig) -> anyhow::Result<Ended> {
-    execute_with(config, &Options::default())
-}
-
-/// Like [`execute`], with non-default [`Options`].
-///
-/// # Errors
-/// As [`execute`].
-pub fn execute_with(config: &RunConfig, options: &Options) -> anyhow::Result<Ended> {
-    if let Some(code) = replay::delegate(options)? {
-        return Ok(Ended::Elsewhere(code));
-    }
-    let adapter = adapter(&mut options.clone(), None).map_err(|failure| failure.error)?;
-    execute_spec(&TestSpec::of(adapter, config, options))
 }
 
 /// Executes a test, in the sandbox if its network needs one.

@@ -164,7 +164,7 @@ fn check_cluster(
         Vec::from_iter(cluster.members().into_keys().filter(|&node| Some(node) != cluster.leader(1)));
     if let Some(&to) = followers.first().filter(|_| summary.faults.iter().any(|kind| kind == "transfer")) {
         let (admin, contact) =
-            (system.steward().context("[admin]")?, Contact { members: cluster.members(), deadline: TIMEOUT });
+            (system.admin().context("[admin]")?, Contact { members: cluster.members(), deadline: TIMEOUT });
         admin.transfer(&contact, 1, to).map_err(|error| anyhow::anyhow!("[admin] `transfer`: {error}"))?;
         passed("transfer", &format!("{to} leads"));
     }

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use ordeal_harness_core::internal::histories::phase_ns;
 use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, TestSpec};
 use ordeal_harness_core::internal::{
-    FILE_NAME, Limit, RunResult, UPGRADE_FILE_NAME, check_written_for, has_episodes, host,
+    FILE_NAME, Requirement, RunResult, UPGRADE_FILE_NAME, check_nodes, has_episodes, host,
 };
 
 use super::adapter;
@@ -15,10 +15,7 @@ use crate::artifacts::{Diagnosis, Event, FaultCount, RunDir, RunState, Stall, St
 use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::{self, Choice, LabKind, NetChoice};
-use crate::plan::{FaultKind, FaultSet, Options, Script, WorkloadKind, kinds};
-
-#[doc(hidden)]
-pub use crate::compat::Again;
+use crate::plan::{FaultKind, Options, Script, WorkloadKind, timed_families};
 
 /// The process in which a command executes its runs.
 pub enum Entry {
@@ -64,7 +61,7 @@ pub struct Replay {
     /// The speed of replays in child processes, if it is not that of the schedule.
     pub(crate) other_speed: Option<Speed>,
     require_ops: Option<usize>,
-    require: Vec<Limit>,
+    require: Vec<Requirement>,
 }
 
 impl Replay {
@@ -123,7 +120,7 @@ impl Replay {
             options.stall_at = diagnosis.iter().flat_map(|it| &it.stalls).map(Stall::pattern).collect();
         }
         let kind = diagnosis.and_then(|diagnosis| diagnosis.kinds.into_iter().next());
-        let require = dir.read_limits()?;
+        let require = dir.read_requirements()?;
         Ok(Replay {
             code,
             script,
@@ -147,7 +144,7 @@ impl Replay {
         settings.check()?;
         let mut layer = Layer { overrides: script.asked.clone(), options: self.options.clone() };
         let adapter = adapter(&mut layer.options, None).map_err(|failure| failure.error)?;
-        check_written_for(&script.faults, &settings, &adapter.nodes(&settings)?)?;
+        check_nodes(&script.faults, &settings, &adapter.nodes(&settings)?)?;
         let spec = TestSpec::new(adapter, layer, settings, &script.faults, Environment::at(store));
         let mut spec = spec.map_err(|failure| failure.error)?;
         spec.checks = self.checks(script);
@@ -169,7 +166,7 @@ impl Replay {
     }
 
     /// Returns the availability requirements that apply to the faults of a schedule.
-    pub(crate) fn requirements(&self, script: &Script) -> impl Iterator<Item = &Limit> {
+    pub(crate) fn requirements(&self, script: &Script) -> impl Iterator<Item = &Requirement> {
         applicable(&self.require, script, &self.options)
     }
 
@@ -206,19 +203,19 @@ impl Replay {
 
 /// Returns those availability requirements that apply to the faults of a schedule.
 pub(crate) fn applicable<'a>(
-    required: &'a [Limit],
+    required: &'a [Requirement],
     script: &Script,
     options: &Options,
-) -> impl Iterator<Item = &'a Limit> + use<'a> {
+) -> impl Iterator<Item = &'a Requirement> + use<'a> {
     let settings = script.asked.settings(0, fault_kinds(script, options));
-    let kinds = options.kinds_of_plan(&settings, &script.faults);
+    let kinds = options.kinds_of_entries(&settings, &script.faults);
     required.iter().filter(move |limit| limit.applies_to_any(kinds))
 }
 
 fn fault_kinds(script: &Script, options: &Options) -> Vec<FaultKind> {
     match &options.episode_faults {
-        Some(FaultSet::Named(kinds)) if has_episodes(&script.faults) => kinds.clone(),
-        _ => kinds(&script.faults),
+        Some(selection) if has_episodes(&script.faults) => selection.named.families(),
+        _ => timed_families(&script.faults),
     }
 }
 

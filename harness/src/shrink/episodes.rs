@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use ordeal_harness_core::internal::{round_ms, shorter_walks, walk_length, without_steps};
+use ordeal_harness_core::internal::round_ms;
 
 use super::steps::close_gaps;
 use super::{FIRST_REPLAYS_MAX, Rate, Search};
-use crate::plan::{PlannedFault, Script, TIME_MS_MIN};
+use crate::plan::{Entry, Script, TIME_MS_MIN};
 
 /// The time for which a candidate is repeated, unless the original run was shorter.
 const TIME_MS_MAX: u64 = 24_000;
@@ -32,10 +32,10 @@ const STEPS_PER_EPISODE: f64 = 2.0;
 
 impl Search<'_> {
     /// Returns the failure rate without each remaining episode, or `None` if nothing failed.
-    pub(super) fn reduce_episodes(&mut self, window_ms: (u64, u64)) -> Option<Vec<(PlannedFault, Rate)>> {
+    pub(super) fn reduce_episodes(&mut self, window_ms: (u64, u64)) -> Option<Vec<(Entry, Rate)>> {
         let original = self.best.clone();
         let time_ms = self.time_ms().min(TIME_MS_MAX);
-        let build = |episodes: &[PlannedFault]| repeated(&original, episodes, time_ms);
+        let build = |episodes: &[Entry]| repeated(&original, episodes, time_ms);
         let mut tried = unique(suspects(&original.faults, window_ms).iter().map(|it| build(it)));
         let rounds = FIRST_ROUNDS.max(FIRST_REPLAYS_MAX / u32::try_from(tried.len()).unwrap_or(1));
         let mut found = self.first_to_fail(&tried, rounds);
@@ -56,7 +56,7 @@ impl Search<'_> {
             self.accept(script);
         }
         tried.retain(|script| !script.faults.is_empty() || *script == self.best);
-        tried.push(build(&Vec::from_iter(self.best.faults.iter().map(without_steps))));
+        tried.push(build(&Vec::from_iter(self.best.faults.iter().map(Entry::without_steps))));
         self.choose(&unique(tried.iter().cloned()), LOW_PRIOR);
         while self.trim() {}
         // Another episode may provoke the same failure more often than the one that happened to.
@@ -162,7 +162,7 @@ pub(crate) fn suspected_schedules(original: &Script, window_ms: (u64, u64), span
     if original.faults.is_empty() {
         return vec![original.clone()];
     }
-    let moved = |faults: Vec<PlannedFault>| Script {
+    let moved = |faults: Vec<Entry>| Script {
         asked: original.asked.clone(),
         faults: faults.iter().map(|planned| planned.moved_to(planned.at_ms - faults[0].at_ms)).collect(),
     };
@@ -173,7 +173,7 @@ pub(crate) fn suspected_schedules(original: &Script, window_ms: (u64, u64), span
 }
 
 /// Returns a schedule that repeats some episodes for about `time_ms`.
-fn repeated(original: &Script, episodes: &[PlannedFault], time_ms: u64) -> Script {
+fn repeated(original: &Script, episodes: &[Entry], time_ms: u64) -> Script {
     let mut script = Script { asked: original.asked.clone(), faults: episodes.to_vec() };
     close_gaps(&mut script);
     let round_ms = round_ms(&script.faults);
@@ -183,7 +183,7 @@ fn repeated(original: &Script, episodes: &[PlannedFault], time_ms: u64) -> Scrip
 }
 
 /// Returns the episodes of the window, and then ever longer runs of those before it.
-fn suspects(episodes: &[PlannedFault], (from_ms, until_ms): (u64, u64)) -> Vec<Vec<PlannedFault>> {
+fn suspects(episodes: &[Entry], (from_ms, until_ms): (u64, u64)) -> Vec<Vec<Entry>> {
     let (first, last) = (running_at(episodes, from_ms), running_at(episodes, until_ms));
     let first = first.min(last);
     let mut ranges = vec![first..=first, last..=last, first..=last.min(first + 2)];
@@ -193,7 +193,7 @@ fn suspects(episodes: &[PlannedFault], (from_ms, until_ms): (u64, u64)) -> Vec<V
 }
 
 /// Returns smaller sets of episodes, first those with the one that was running at `failed_ms`.
-fn subsets(episodes: &[PlannedFault], failed_ms: Option<u64>) -> Vec<Vec<PlannedFault>> {
+fn subsets(episodes: &[Entry], failed_ms: Option<u64>) -> Vec<Vec<Entry>> {
     let count = episodes.len();
     if count <= 1 {
         return vec![Vec::new(); count];
@@ -211,10 +211,10 @@ fn subsets(episodes: &[PlannedFault], failed_ms: Option<u64>) -> Vec<Vec<Planned
 }
 
 /// Returns the episodes once for each way to shorten one walk among them.
-fn with_shorter_walk(episodes: &[PlannedFault]) -> Vec<Vec<PlannedFault>> {
+fn with_shorter_walk(episodes: &[Entry]) -> Vec<Vec<Entry>> {
     let mut candidates = Vec::new();
     for (position, episode) in episodes.iter().enumerate() {
-        for shorter in shorter_walks(episode) {
+        for shorter in episode.shorter_walks() {
             let mut candidate = episodes.to_vec();
             candidate[position] = shorter;
             candidates.push(candidate);
@@ -224,11 +224,11 @@ fn with_shorter_walk(episodes: &[PlannedFault]) -> Vec<Vec<PlannedFault>> {
 }
 
 /// Returns how much an episode adds to the length of a schedule.
-fn length_of(episode: &PlannedFault) -> f64 {
-    (walk_length(episode) as f64 / STEPS_PER_EPISODE).max(1.0)
+fn length_of(episode: &Entry) -> f64 {
+    (episode.walk_length() as f64 / STEPS_PER_EPISODE).max(1.0)
 }
 
-fn running_at(episodes: &[PlannedFault], at_ms: u64) -> usize {
+fn running_at(episodes: &[Entry], at_ms: u64) -> usize {
     episodes.iter().rposition(|planned| planned.at_ms <= at_ms).unwrap_or(0)
 }
 
@@ -245,7 +245,7 @@ mod tests {
     use rand_pcg::Pcg64Mcg;
 
     use super::*;
-    use crate::plan::Fault;
+
     use crate::rng::{Stream, generator};
     use crate::shrink::{Oracle, Trial, shrink};
 
@@ -264,7 +264,7 @@ mod tests {
             let mut is_armed = false;
             let failed = ordeal_harness_core::internal::repeated(&script.faults, time_ms).into_iter().find(
                 |planned| {
-                    let Fault::Episode { seed, .. } = planned.fault else { return false };
+                    let Some(seed) = planned.episode().map(|episode| episode.seed) else { return false };
                     is_armed |= seed == self.first;
                     is_armed && seed == self.last && self.rng.random_bool(0.25)
                 },

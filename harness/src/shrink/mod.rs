@@ -14,14 +14,11 @@ use std::fmt;
 
 use ordeal_harness_core::internal::has_episodes;
 
-use crate::plan::{Overrides, PlannedFault, Script, kinds};
+use crate::plan::{Entry, Overrides, Script, timed_families};
 
 pub(crate) use episodes::suspected_schedules;
 pub(crate) use odds::percent;
 pub use odds::{Odds, Rate};
-
-#[doc(hidden)]
-pub use crate::compat::shrink::*;
 
 /// The replays that estimate the failure rate of the original schedule.
 const FIRST_REPLAYS: u32 = 5;
@@ -67,7 +64,7 @@ pub struct Shrunk {
     /// The number of faults in the original schedule.
     pub faults_before: usize,
     /// The failure rate without each remaining fault.
-    pub without: Vec<(PlannedFault, Rate)>,
+    pub without: Vec<(Entry, Rate)>,
     /// The total number of replays.
     pub plays: u32,
     /// Whether the budget ran out before the search finished.
@@ -93,7 +90,7 @@ struct Search<'a> {
 
 /// Shrinks a schedule. Returns `None` if the failure did not reproduce.
 pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
-    let settings = script.asked.settings(0, kinds(&script.faults));
+    let settings = script.asked.settings(0, timed_families(&script.faults));
     let overrides = Overrides { node_args: vec![], ..script.asked.clone() }.or(Overrides::of(&settings));
     let overrides = Overrides { node_args: script.asked.node_args.clone(), ..overrides };
     let mut search = Search {
@@ -124,7 +121,7 @@ pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
 
 impl Search<'_> {
     /// Reduces a schedule step by step, and returns the failure rate without each remaining fault.
-    fn reduce_timed(&mut self, window_ms: Option<(u64, u64)>) -> Option<Vec<(PlannedFault, Rate)>> {
+    fn reduce_timed(&mut self, window_ms: Option<(u64, u64)>) -> Option<Vec<(Entry, Rate)>> {
         window_ms.into_iter().for_each(|window_ms| self.try_suspects(window_ms));
         self.measure_original()?;
         self.reduce();
@@ -181,7 +178,7 @@ impl Search<'_> {
     }
 
     /// Measures the failure rate without each remaining fault, spreading the replays evenly.
-    fn rates_without_each(&mut self) -> Vec<(PlannedFault, Rate)> {
+    fn rates_without_each(&mut self) -> Vec<(Entry, Rate)> {
         let faults = self.best.faults.clone();
         let candidates: Vec<Script> = faults.iter().map(|fault| self.without(fault)).collect();
         for round in 1..=REPLAYS_WITHOUT {
@@ -197,7 +194,7 @@ impl Search<'_> {
         faults.into_iter().zip(rates).collect()
     }
 
-    fn without(&self, fault: &PlannedFault) -> Script {
+    fn without(&self, fault: &Entry) -> Script {
         let mut script = self.best.clone();
         script.faults.retain(|other| other != fault);
         script
@@ -264,7 +261,7 @@ impl fmt::Display for Shrunk {
             write!(f, "; the budget ran out before the run was fully reduced")?;
         }
         for (fault, rate) in self.without.iter().filter(|(_, rate)| rate.plays > 0) {
-            write!(f, "\n  without `{}`, {} of {} replays fail", fault.fault, rate.failed, rate.plays)?;
+            write!(f, "\n  without `{}`, {} of {} replays fail", fault.item, rate.failed, rate.plays)?;
         }
         let Rate { failed, plays } = self.rate;
         write!(

@@ -9,7 +9,7 @@ use crate::rng::{Stream, generator};
 
 /// Fails at the rate `high_rate` if the `needed` faults and enough clients are present, and otherwise `low_rate`.
 struct Noisy {
-    needed: Vec<PlannedFault>,
+    needed: Vec<Entry>,
     clients: u32,
     high_rate: f64,
     low_rate: f64,
@@ -21,8 +21,8 @@ struct Noisy {
 impl Noisy {
     fn triggers_bug(&self, script: &Script) -> bool {
         // A shortened fault is still the same fault.
-        let has = |needed: &PlannedFault| {
-            script.faults.iter().any(|fault| (fault.at_ms, &fault.fault) == (needed.at_ms, &needed.fault))
+        let has = |needed: &Entry| {
+            script.faults.iter().any(|fault| (fault.at_ms, &fault.item) == (needed.at_ms, &needed.item))
         };
         script.asked.clients >= Some(self.clients) && self.needed.iter().all(has)
     }
@@ -45,13 +45,13 @@ impl Oracle for Noisy {
 /// Returns the thirty faults of a uniform run, and an oracle that needs `needed` of them to fail.
 fn case(seed: u64, needed: usize, high_rate: f64, low_rate: f64) -> (Script, Noisy) {
     let overrides = Overrides { seed: Some(seed), ..Overrides::default() };
-    let kinds = FaultKind::ALL.into_iter().filter(|kind| !kind.is_of_groups()).take(5).collect();
+    let kinds = FaultKind::families().filter(|kind| !kind.is_of_groups()).take(5).collect();
     let plan = draw(&overrides.settings(seed, kinds));
     let mut rng = generator(seed, Stream::Script);
-    let mut remaining = plan.faults.clone();
+    let mut remaining = plan.entries.clone();
     let needed = (0..needed).map(|_| remaining.remove(rng.random_range(0..remaining.len()))).collect();
     let noisy = Noisy { needed, clients: 3, high_rate, low_rate, rng, replays_left: 10_000, kept: vec![] };
-    (Script { asked: overrides, faults: plan.faults }, noisy)
+    (Script { asked: overrides, faults: plan.entries }, noisy)
 }
 
 #[test]

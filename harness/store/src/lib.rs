@@ -2,8 +2,6 @@
 //! Use them through `ordeal-harness`.
 
 pub mod adapter;
-mod compat;
-#[doc(hidden)]
 pub mod internal;
 pub mod scenario;
 

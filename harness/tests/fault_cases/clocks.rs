@@ -43,48 +43,48 @@ pub fn each_fault(kind: LabKind) {
     let (healthy, faulty) = (NodeId(1), NodeId(2));
     let act = |action: &Action| cluster.act(action).unwrap_or_else(|error| panic!("{error}")).proof;
     let reset = || {
-        let proof = act(&Action::reset_clocks(faulty));
+        let proof = act(&Action::ResetClocks { node: faulty });
         assert!(proof.contains("its real time"), "{proof}");
         assert!(is_near(node_clocks(&cluster, faulty).0, 0), "{:?}", node_clocks(&cluster, faulty));
     };
     for ms in [3_600_000, -86_400_000] {
-        let proof = act(&Action::set_clocks(faulty, ClockFault::Jump { ms }));
+        let proof = act(&Action::SetClocks { node: faulty, fault: ClockFault::Jump { ms } });
         assert!(proof.ends_with(&format!("its real time is {ms:+} ms off")), "{proof}");
         assert!(is_near(node_clocks(&cluster, faulty).0, ms), "{ms}: {:?}", node_clocks(&cluster, faulty));
         assert!(is_near(node_clocks(&cluster, healthy).0, 0), "{:?}", node_clocks(&cluster, healthy));
         reset();
     }
-    act(&Action::set_clocks(faulty, ClockFault::Strobe { ms: 60_000 }));
+    act(&Action::SetClocks { node: faulty, fault: ClockFault::Strobe { ms: 60_000 } });
     reset();
 
     // Leap, stop, slow down and speed up. The monotonic clock never goes backwards and ends up correct.
     let (_, uptime) = node_clocks(&cluster, faulty);
-    act(&Action::set_clocks(faulty, ClockFault::Leap { ms: 1_000 }));
+    act(&Action::SetClocks { node: faulty, fault: ClockFault::Leap { ms: 1_000 } });
     assert!(
         node_clocks(&cluster, faulty).1 >= uptime + 1_000,
         "{uptime}, then {:?}",
         node_clocks(&cluster, faulty)
     );
-    act(&Action::set_clocks(faulty, ClockFault::Pace { percent: 0 }));
+    act(&Action::SetClocks { node: faulty, fault: ClockFault::Pace { percent: 0 } });
     let (frozen, since) = (node_clocks(&cluster, faulty).1, Instant::now());
     while since.elapsed() < Duration::from_millis(100) {
         assert_eq!(node_clocks(&cluster, faulty).1, frozen, "the clock is stopped");
     }
     for percent in [10, 300] {
-        act(&Action::set_clocks(faulty, ClockFault::Pace { percent }));
+        act(&Action::SetClocks { node: faulty, fault: ClockFault::Pace { percent } });
     }
-    act(&Action::set_clocks(faulty, ClockFault::Leap { ms: 100 }));
+    act(&Action::SetClocks { node: faulty, fault: ClockFault::Leap { ms: 100 } });
     reset();
     wait_until("its monotonic clock is right", || {
-        act(&Action::reset_clocks(faulty)).ends_with("its monotonic clock are right")
+        act(&Action::ResetClocks { node: faulty }).ends_with("its monotonic clock are right")
     });
 
     // A clock fault does not survive a restart.
-    act(&Action::set_clocks(faulty, ClockFault::Jump { ms: 3_600_000 }));
+    act(&Action::SetClocks { node: faulty, fault: ClockFault::Jump { ms: 3_600_000 } });
     act(&Action::Pause { node: faulty });
-    assert!(act(&Action::reset_clocks(faulty)).contains("is paused"));
+    assert!(act(&Action::ResetClocks { node: faulty }).contains("is paused"));
     act(&Action::Kill { node: faulty });
-    assert!(act(&Action::reset_clocks(faulty)).contains("it is down"));
+    assert!(act(&Action::ResetClocks { node: faulty }).contains("it is down"));
     act(&Action::Start { node: faulty });
     assert!(is_near(node_clocks(&cluster, faulty).0, 0), "{:?}", node_clocks(&cluster, faulty));
     assert!(node_clocks(&cluster, faulty).1 < 60_000, "{:?}", node_clocks(&cluster, faulty));
@@ -157,7 +157,7 @@ pub fn refused() {
     };
     let lab = Arc::new(ProxyLab::new(&nodes(1)).unwrap());
     let cluster = Cluster::start(config, lab, Arc::new(TestSystem), clock()).unwrap();
-    let action = Action::set_clocks(NodeId(1), ClockFault::Jump { ms: 1 });
+    let action = Action::SetClocks { node: NodeId(1), fault: ClockFault::Jump { ms: 1 } };
     let error = cluster.act(&action).expect_err("the node has no replacement clocks");
     assert_eq!(error.reason, "this cluster was started without clock faults");
 }

@@ -63,15 +63,16 @@ pub fn faults() {
     let (cluster, _dir) = three_nodes();
     let node = NodeId(1);
     let act = |action: Action| cluster.act(&action).unwrap_or_else(|error| panic!("{error}")).proof;
-    let inject = |disk_fault| act(Action::disk_fault(node, disk_fault));
+    let inject = |disk_fault| act(Action::DiskFault { node, fault: disk_fault });
     let proof = inject(DiskFault::Full);
     assert!(proof.contains("no space left"), "{proof}");
-    act(Action::clear_disk_fault(node));
+    act(Action::ClearDiskFault { node });
     let proof = inject(DiskFault::Slow { ms: 50 });
     assert!(proof.contains("a probe's sync was delayed"), "{proof}");
-    act(Action::clear_disk_fault(node));
+    act(Action::ClearDiskFault { node });
     let disk_fault = DiskFault::Errors { from: 2 };
-    let missed = cluster.act(&Action::disk_fault(node, disk_fault)).expect_err("the node syncs nothing");
+    let missed =
+        cluster.act(&Action::DiskFault { node, fault: disk_fault }).expect_err("the node syncs nothing");
     assert!(missed.unmet, "{missed}");
     assert_eq!(request(&cluster, node, "sync calm").as_deref(), Some("kept"), "the disk works again");
     // A node that keeps syncing exits with the error, which is expected, and is restarted.
@@ -80,12 +81,14 @@ pub fn faults() {
         let cluster = Arc::clone(&cluster);
         move || while request(&cluster, node, "sync busy").is_some() {}
     });
-    let proof =
-        cluster.act(&Action::disk_fault(node, DiskFault::Errors { from: 3 })).expect("a sync fails").proof;
+    let proof = cluster
+        .act(&Action::DiskFault { node, fault: DiskFault::Errors { from: 3 } })
+        .expect("a sync fails")
+        .proof;
     busy.join().expect("the thread ends when the node exits");
     assert!(proof.ends_with("the node exited (exit code 5)"), "{proof}");
     assert_eq!((cluster.state(node), cluster.crashed()), (NodeState::Down, vec![]));
-    cluster.act(&Action::clear_disk_fault(node)).expect("it is started again");
+    cluster.act(&Action::ClearDiskFault { node }).expect("it is started again");
     assert_eq!(request(&cluster, node, "sync well").as_deref(), Some("kept"));
 }
 
@@ -101,14 +104,14 @@ pub fn late() {
             move || while !stop.is_set() && request(&cluster, node, "try busy").is_some() {}
         });
         let disk_fault = DiskFault::Errors { from: 1 };
-        let proof = cluster.act(&Action::disk_fault(node, disk_fault)).expect("a sync fails").proof;
+        let proof = cluster.act(&Action::DiskFault { node, fault: disk_fault }).expect("a sync fails").proof;
         assert!(
             proof.starts_with("a sync of the node") && proof.ends_with("the node keeps running"),
             "{proof}"
         );
         stop.set();
         busy.join().expect("it ends");
-        cluster.act(&Action::clear_disk_fault(node)).expect("the fault is cleared");
+        cluster.act(&Action::ClearDiskFault { node }).expect("the fault is cleared");
     };
     fail_a_sync();
     assert_eq!(request(&cluster, node, "crash 5"), None);
@@ -138,10 +141,10 @@ pub fn held() {
     assert!(!late.is_finished());
     cluster.hold_sync(node, None);
     assert_eq!(late.join().expect("the sync is released").as_deref(), Some("kept"));
-    let slow = Action::disk_fault(node, DiskFault::Slow { ms: 5 });
+    let slow = Action::DiskFault { node, fault: DiskFault::Slow { ms: 5 } };
     for (word, fault, undo) in [
         ("paused", Action::Pause { node }, Action::Resume { node }),
-        ("slow", slow, Action::clear_disk_fault(node)),
+        ("slow", slow, Action::ClearDiskFault { node }),
     ] {
         cluster.hold_sync(node, Some(1));
         let waits = sync(word);

@@ -46,10 +46,15 @@ impl Lab for FaultyBackend {
     fn probe(&self, link: Link, timeout: Duration) -> anyhow::Result<bool> {
         self.real.probe(link, timeout)
     }
-    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
-        self.real.prove_treated(links, impairment)
+    fn prove_impairment(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+        self.real.prove_impairment(links, impairment)
     }
-    fn treat(&self, _links: &BTreeSet<Link>, impairment: &Impairment, _seed: u64) -> anyhow::Result<()> {
+    fn impair_alike(
+        &self,
+        _links: &BTreeSet<Link>,
+        impairment: &Impairment,
+        _seed: u64,
+    ) -> anyhow::Result<()> {
         *self.impairment.lock().unwrap() = *impairment;
         Ok(())
     }
@@ -88,7 +93,7 @@ pub fn impairs_nothing() {
     for text in ["delay=10ms", "loss=10%", "duplicate=10%", "reorder=10%", "corrupt=5%", "rate=1mbit", "hold"]
     {
         let links = set(&[link(1, 2)]);
-        let action = Action::impair(links, text.parse().unwrap(), 7);
+        let action = Action::Impair { links, impairment: text.parse().unwrap(), seed: 7 };
         let error = cluster.act(&action).expect_err("a fault without effect is an error");
         assert!(error.reason.starts_with("n1→n2: "), "{text}: {error}");
         assert!(backend.impairment.lock().unwrap().is_none(), "{text} is undone");

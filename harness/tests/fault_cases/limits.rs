@@ -23,7 +23,7 @@ pub fn cpu(kind: LabKind) {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
         stat.rsplit_once(") ").expect("a state follows its name").1.starts_with('T')
     };
-    let throttle = Action::limit(node, ResourceLimit::Cpu { percent: 20 });
+    let throttle = Action::Limit { node, limit: ResourceLimit::Cpu { percent: 20 } };
     let proof = act(&throttle);
     assert!(proof.ends_with("threads are in state T for 80 % of the time"), "{proof}");
     for _ in 0..3 {
@@ -40,10 +40,14 @@ pub fn cpu(kind: LabKind) {
     act(&Action::Kill { node });
     act(&Action::Start { node });
     wait_until("the limit survives a restart", is_stopped);
-    let proof = act(&Action::clear_limit(node));
+    let proof = act(&Action::ClearLimit { node });
     assert!(proof.contains("is in state T"), "{proof}");
     assert!(
-        cluster.act(&Action::clear_limit(node)).expect_err("no limit is left").reason.contains("not limited")
+        cluster
+            .act(&Action::ClearLimit { node })
+            .expect_err("no limit is left")
+            .reason
+            .contains("not limited")
     );
     act(&throttle);
     cluster.stop();
@@ -57,13 +61,13 @@ pub fn files() {
     let NodeState::Up { pid } = cluster.state(node) else { panic!("{:?}", cluster.state(node)) };
     let open = || std::fs::read_dir(format!("/proc/{pid}/fd")).expect("it runs").count();
     let at_first = open();
-    let proof = cluster.act(&Action::limit(node, ResourceLimit::Files { more: 6 })).unwrap().proof;
+    let proof = cluster.act(&Action::Limit { node, limit: ResourceLimit::Files { more: 6 } }).unwrap().proof;
     assert!(proof.contains("descriptors open, and gets none from"), "{proof}");
     let address = cluster.address(node).unwrap();
     let connections: Vec<TcpStream> = (0..20).filter_map(|_| TcpStream::connect(address).ok()).collect();
     wait_until("the node reaches its limit", || open() == at_first + 6);
     assert!(connections.len() > 6, "the others wait");
-    cluster.act(&Action::clear_limit(node)).unwrap();
+    cluster.act(&Action::ClearLimit { node }).unwrap();
     wait_until("the node opens more descriptors", || open() > at_first + 6);
 }
 
@@ -79,18 +83,18 @@ pub fn memory() {
         line.split_whitespace().nth(3).expect("a number").to_owned()
     };
     let before = limit();
-    let throttle = Action::limit(node, ResourceLimit::Memory { more_mb: 64 });
+    let throttle = Action::Limit { node, limit: ResourceLimit::Memory { more_mb: 64 } };
     let proof = cluster.act(&throttle).unwrap().proof;
     assert!(proof.ends_with("MB of address space, and gets 64 more"), "{proof}");
     assert!(limit().parse::<u64>().is_ok(), "{}", limit());
-    let proof = cluster.act(&Action::clear_limit(node)).unwrap().proof;
+    let proof = cluster.act(&Action::ClearLimit { node }).unwrap().proof;
     assert!(proof.ends_with("as before") && limit() == before, "{proof}");
 
     // The signal is pending while the node is stopped, so it ends the node at once when the limit has been lifted.
     cluster.act(&throttle).unwrap();
     cluster.act(&Action::Pause { node }).unwrap();
     kill(Pid::from_raw(pid), Signal::SIGABRT).unwrap();
-    cluster.act(&Action::clear_limit(node)).unwrap();
+    cluster.act(&Action::ClearLimit { node }).unwrap();
     kill(Pid::from_raw(pid), Signal::SIGCONT).unwrap();
     wait_until("it has ended", || !matches!(cluster.state(node), NodeState::Paused { .. }));
     assert_eq!(cluster.crashed(), []);

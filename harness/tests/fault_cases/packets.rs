@@ -22,7 +22,7 @@ fn require_nfqueue() {
 
 fn impair(links: &BTreeSet<Link>, text: &str) -> Action {
     let impairment: Impairment = text.parse().expect("a valid impairment");
-    Action::impair(links.clone(), impairment, 7)
+    Action::Impair { links: links.clone(), impairment, seed: 7 }
 }
 
 /// Returns how long one node takes to connect to another and get a reply.
@@ -104,13 +104,13 @@ pub fn held() {
     let lab = lab::open(LabKind::Kernel, &nodes(2)).unwrap();
     let (one, two) = (socket(lab.as_ref(), 1), socket(lab.as_ref(), 2));
     two.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
-    lab.treat(&set(&[link(1, 2)]), &"hold".parse().unwrap(), 7).unwrap();
+    lab.impair_alike(&set(&[link(1, 2)]), &"hold".parse().unwrap(), 7).unwrap();
     for number in 0..5 {
         one.send_to(&[number], two.local_addr().unwrap()).unwrap();
     }
     let mut byte = [0];
     assert!(two.recv(&mut byte).is_err(), "nothing arrives while it is held");
-    lab.treat(&BTreeSet::new(), &Impairment::default(), 7).unwrap();
+    lab.impair_alike(&BTreeSet::new(), &Impairment::default(), 7).unwrap();
     let arrived: Vec<u8> =
         (0..5).map(|_| two.recv(&mut byte).map(|_| byte[0]).expect("it arrives")).collect();
     assert_eq!(arrived, [0, 1, 2, 3, 4]);
@@ -154,7 +154,7 @@ pub fn speed() {
     let links = set(&[link(1, 2)]);
     let baseline = quantile(&mut round_trips(&one, &two, 5_000), 1, 2);
     // The smallest impairment: every packet goes through the queue, and none is delayed.
-    lab.treat(&links, &"jitter=1us".parse().unwrap(), 7).unwrap();
+    lab.impair_alike(&links, &"jitter=1us".parse().unwrap(), 7).unwrap();
     let queued = quantile(&mut round_trips(&one, &two, 5_000), 1, 2);
     let added = queued.saturating_sub(baseline);
     println!(
@@ -169,7 +169,7 @@ pub fn speed() {
         "measured: {rate:.0} packets/s went through the queue, {per_cpu_second:.0} per CPU second of the shaper"
     );
 
-    lab.treat(&links, &"delay=20ms".parse().unwrap(), 7).unwrap();
+    lab.impair_alike(&links, &"delay=20ms".parse().unwrap(), 7).unwrap();
     let mut late = one_way(&one, &two, 1_000);
     let (median, p99) = (quantile(&mut late, 1, 2), quantile(&mut late, 99, 100));
     println!(

@@ -73,9 +73,9 @@ pub fn crash(kind: LabKind) {
     let address = cluster.address(node).unwrap().to_string();
     assert_eq!(send(&address, "crash 7"), None);
     wait_until("the crash is noticed", || matches!(cluster.state(node), NodeState::Crashed { .. }));
-    let NodeState::Crashed { how, last_words } = cluster.state(node) else { unreachable!() };
+    let NodeState::Crashed { how, stderr_tail } = cluster.state(node) else { unreachable!() };
     assert_eq!(how, "exit code 7");
-    assert_eq!(last_words.last().map(String::as_str), Some("n1: exiting on request"));
+    assert_eq!(stderr_tail.last().map(String::as_str), Some("n1: exiting on request"));
     assert_eq!(cluster.crashed(), [(node, "exit code 7".to_owned())]);
     refuses(&cluster, &Action::Kill { node }, "it has crashed before: exit code 7");
     refuses(&cluster, &Action::Pause { node }, "it has crashed: exit code 7");
@@ -91,7 +91,7 @@ pub fn damaged() {
     std::fs::write(cluster.data_dir(node).join("log"), [1; 2 * 4096]).unwrap();
     let crashes_after = |what: &str| {
         std::fs::write(cluster.data_dir(node).join("if-damaged"), what).unwrap();
-        act(&cluster, &Action::damage(node, Corruption::Torn, 1));
+        act(&cluster, &Action::Damage { node, corruption: Corruption::Torn, seed: 1 });
         let proof = act(&cluster, &Action::StartDamaged { node }).proof;
         assert!(proof.ends_with("with its files restored"), "{proof}");
         cluster.crashed().into_iter().map(|(_, how)| how).collect::<Vec<_>>()

@@ -4,9 +4,10 @@
 
 use ordeal_client::wire::{GroupId, NodeId};
 use ordeal_harness_core::lab::Shape;
-use ordeal_harness_core::lab::disk::DiskFault;
+use ordeal_harness_core::lab::disk::{DiskFault, Loss};
+use ordeal_harness_core::plan::faults::partition::Sides;
 use ordeal_harness_core::plan::{
-    self, MembersChange, PlannedFault, ReadLevel, Role, Trigger, Victims, kinds,
+    self, AdminChange, Entry, FaultKind, ReadLevel, Role, Trigger, Victims, timed_families,
 };
 
 use crate::crashes::{CrashMode, PowerLoss};
@@ -16,7 +17,7 @@ use crate::shards::ShardCommand;
 
 /// Converts a schedule. The error names the first unsupported fault.
 pub fn convert(schedule: &plan::Script) -> Result<(Plan, Script), String> {
-    let settings = schedule.asked.settings(1, kinds(&schedule.faults));
+    let settings = schedule.asked.settings(1, timed_families(&schedule.faults));
     let plan = Plan {
         seed: settings.seed,
         nodes: settings.nodes.into(),
@@ -49,8 +50,8 @@ pub fn convert(schedule: &plan::Script) -> Result<(Plan, Script), String> {
 }
 
 /// Converts a fault to one line, or to two if its end is a separate action.
-fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
-    if !matches!(planned.anchor, None | Some(Trigger::Answered(_))) {
+fn lines_of(planned: &Entry, plan: &Plan) -> Result<Vec<Line>, String> {
+    if !matches!(planned.trigger, None | Some(Trigger::Answered(_))) {
         return Err("supports only timed triggers".to_owned());
     }
     let (at_us, lasts_us) = (planned.at_ms * 1_000, planned.for_ms * 1_000);
@@ -63,19 +64,22 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
         fault: Fault::Admin { target, what },
         lasts_us: 0,
     };
-    Ok(match &planned.fault {
-        plan::Fault::Kill { victims } => {
+    let unsupported = || "does not support this fault".to_owned();
+    let fault = planned.fault().ok_or_else(unsupported)?;
+    let victims = fault.victims_or_empty();
+    Ok(match fault.kind {
+        FaultKind::Kill => {
             lasting(Fault::Crash { target: nodes(victims)?, when: CrashPoint::Now, mode: CrashMode::AT_ONCE })
         }
-        plan::Fault::Pause { victims } => lasting(Fault::Pause { target: nodes(victims)? }),
-        plan::Fault::Power { victims, loss } => {
+        FaultKind::Pause => lasting(Fault::Pause { target: nodes(victims)? }),
+        _ if let Some(loss) = fault.parameters::<Loss>() => {
             let keep_percent = u64::from(loss.keep_percent);
             let torn_bytes = u64::try_from(loss.torn.bytes()).expect("a block is small");
             let power = Some(PowerLoss { torn_bytes, keep_percent, again: 0 });
             let mode = CrashMode { after: Some(0), power };
             lasting(Fault::Crash { target: nodes(victims)?, when: CrashPoint::Now, mode })
         }
-        plan::Fault::Disk { victims, trouble: DiskFault::Errors { from } } => {
+        _ if let Some(DiskFault::Errors { from }) = fault.parameters() => {
             vec![Line {
                 at_us,
                 action: ScriptAction::Fault {
@@ -84,54 +88,56 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
                 },
             }]
         }
-        plan::Fault::Disk { victims, trouble: DiskFault::Full } => {
+        _ if let Some(DiskFault::Full) = fault.parameters() => {
             lasting(Fault::Fill { target: nodes(victims)? })
         }
-        plan::Fault::Cut { victims, ways: directions } => {
-            let directions = match directions {
+        _ if let Some(Sides { ways, others }) = fault.parameters()
+            && others.is_empty() =>
+        {
+            let directions = match ways {
                 plan::Ways::Out => Directions::Out,
                 plan::Ways::In => Directions::In,
                 plan::Ways::Both => Directions::Both,
             };
             lasting(Fault::Cut { target: nodes(victims)?, directions })
         }
-        plan::Fault::Partition { shape, around } => {
+        _ if let Some(shape) = fault.parameters::<Shape>() => {
             let (minority, directions) = match shape {
                 Shape::Isolate | Shape::Minority => (1, Directions::Both),
-                Shape::Halves => (around.named().len() / 2, Directions::Both),
+                Shape::Halves => (victims.named().len() / 2, Directions::Both),
                 Shape::Mute => (1, Directions::Out),
                 Shape::Deaf => (1, Directions::In),
                 Shape::Bridge | Shape::Ring => return Err(format!("does not support {shape} partitions")),
             };
-            let target = match around {
+            let target = match victims {
                 Victims::Role { role: Role::Leader, .. } if minority <= 1 => Target::Leader,
                 Victims::Role { .. } | Victims::Nodes(_) => {
-                    Target::Nodes(around.named().iter().copied().take(minority).collect())
+                    Target::Nodes(victims.named().iter().copied().take(minority).collect())
                 }
             };
             lasting(Fault::Cut { target, directions })
         }
-        plan::Fault::Members { change: MembersChange::Leaves(victims) } => match nodes(victims)? {
+        _ if let Some(AdminChange::Remove) = fault.parameters() => match nodes(victims)? {
             Target::Leader => return Err("removes only named nodes".to_owned()),
             target @ Target::Nodes(_) => both(
                 admin_action(target.clone(), AdminRequest::Remove),
                 admin_action(target, AdminRequest::Add),
             ),
         },
-        plan::Fault::Transfer { order } => {
+        _ if let Some(AdminChange::Transfer { order }) = fault.parameters() => {
             vec![Line {
                 at_us,
                 action: admin_action(Target::Nodes(order[..1].to_vec()), AdminRequest::Transfer),
             }]
         }
-        plan::Fault::JoinLeave { group } => {
+        _ if let Some(AdminChange::Leave { group }) = fault.parameters() => {
             let group = GroupId(*group);
             both(
                 ScriptAction::ShardCommand(ShardCommand::Leave(group)),
                 ScriptAction::ShardCommand(ShardCommand::Join(group)),
             )
         }
-        _ => return Err("does not support this fault".to_owned()),
+        _ => return Err(unsupported()),
     })
 }
 

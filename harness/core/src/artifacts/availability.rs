@@ -1,7 +1,7 @@
 //! Availability metrics as stored in `verdict.json`. docs/verdicts.md defines them.
 
 use super::fault_log::LoggedKinds;
-use crate::plan::{FaultKind, Kind, seconds};
+use crate::plan::{FaultKind, seconds};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -26,14 +26,14 @@ pub struct KindUnavailability {
     pub faults: usize,
     /// The worst value of each metric.
     #[serde(flatten)]
-    pub absence: Unavailability,
+    pub metrics: Unavailability,
 }
 
 /// Like [`KindUnavailability`], for any kind.
-pub(crate) struct WorstOfKind {
-    pub(crate) kind: &'static Kind,
-    pub(crate) faults: usize,
-    pub(crate) metrics: Unavailability,
+pub struct WorstOfKind {
+    pub kind: FaultKind,
+    pub faults: usize,
+    pub metrics: Unavailability,
 }
 
 /// The metrics of one fault.
@@ -51,11 +51,11 @@ pub struct FaultUnavailability {
     pub ended_ns: Option<u64>,
     /// The metrics.
     #[serde(flatten)]
-    pub absence: Unavailability,
+    pub metrics: Unavailability,
     /// The indices of other faults that were active during its effect and may have contributed; at most
-    /// [`FaultUnavailability::BESIDE_MAX`].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub beside: Vec<usize>,
+    /// [`FaultUnavailability::CONCURRENT_MAX`].
+    #[serde(rename = "beside", default, skip_serializing_if = "Vec::is_empty")]
+    pub concurrent: Vec<usize>,
 }
 
 /// The five availability metrics. `None` means that a metric could not be measured.
@@ -108,10 +108,10 @@ impl Availability {
     /// Summarizes all faults of a run.
     #[must_use]
     pub fn of(mut faults: Vec<FaultUnavailability>) -> Availability {
-        let kinds = FaultKind::ALL.into_iter().filter_map(|kind| {
+        let kinds = FaultKind::families().filter_map(|kind| {
             let of_kind = || faults.iter().filter(move |fault| fault.kind == kind);
-            let worst = of_kind().map(|fault| fault.absence).reduce(Unavailability::or_worse)?;
-            Some(KindUnavailability { kind, faults: of_kind().count(), absence: worst })
+            let worst = of_kind().map(|fault| fault.metrics).reduce(Unavailability::or_worse)?;
+            Some(KindUnavailability { kind, faults: of_kind().count(), metrics: worst })
         });
         let (worst, faults_count) = (kinds.collect(), faults.len());
         faults.truncate(Availability::FAULTS_MAX);
@@ -119,15 +119,15 @@ impl Availability {
     }
 
     /// Splits `worst` by the faults' true kinds. If not all faults are listed, the released kinds remain.
-    pub(crate) fn worst_by_kind(&self, logged: &LoggedKinds) -> Vec<WorstOfKind> {
+    pub fn worst_by_kind(&self, logged: &LoggedKinds) -> Vec<WorstOfKind> {
         let mut rows = Vec::new();
         for released in &self.worst {
             let kinds = logged.counted_as(released.kind);
-            if self.faults.len() < self.faults_count || kinds.iter().all(Kind::is_base) {
+            if self.faults.len() < self.faults_count || kinds.iter().all(FaultKind::is_base) {
                 rows.push(WorstOfKind {
-                    kind: released.kind.base(),
+                    kind: released.kind,
                     faults: released.faults,
-                    metrics: released.absence,
+                    metrics: released.metrics,
                 });
                 continue;
             }
@@ -136,7 +136,7 @@ impl Availability {
                 for fault in &self.faults {
                     if logged.of(fault.fault, fault.kind) == kind {
                         row.faults += 1;
-                        row.metrics = row.metrics.or_worse(fault.absence);
+                        row.metrics = row.metrics.or_worse(fault.metrics);
                     }
                 }
                 if row.faults > 0 {
@@ -150,7 +150,7 @@ impl Availability {
 
 impl FaultUnavailability {
     /// The number of concurrent faults that are listed. With more, the effect cannot be attributed anyway.
-    pub const BESIDE_MAX: usize = 8;
+    pub const CONCURRENT_MAX: usize = 8;
 }
 
 impl Unavailability {

@@ -9,7 +9,7 @@ use super::rundir::{read_json, write_json};
 use super::{FaultTable, RunDir, SpeedRecord, StallCounts, StoreError};
 use crate::lab::disk::DiskModel;
 use crate::plan::seconds;
-use crate::plan::{Kind, KindSet};
+use crate::plan::{FaultKind, KindSet};
 use crate::system::{Assertion, Assertions, NodeRole};
 
 const COVERAGE: &str = "coverage.json";
@@ -250,8 +250,8 @@ impl AuditCounts {
 
 impl Coverage {
     /// Returns the kinds of the faults that were verified.
-    pub(crate) fn verified_kinds(&self) -> KindSet {
-        self.faults.keys().filter_map(|name| Kind::find(name)).collect()
+    pub fn verified_kinds(&self) -> KindSet {
+        self.faults.keys().filter_map(|name| FaultKind::find(name)).collect()
     }
 
     /// Labels and values for display.
@@ -300,7 +300,7 @@ impl Coverage {
     }
 
     /// Returns the leader changes that the nodes reported, or else those that the clients' results suggest.
-    pub(crate) fn leader_count(&self) -> (Option<u64>, &'static str) {
+    pub fn leader_count(&self) -> (Option<u64>, &'static str) {
         match self.reports_leader_changes() {
             true => (Some(self.leader_changes), "leader changes"),
             false => (Some(self.failovers).filter(|count| *count > 0), "failovers inferred"),
@@ -325,7 +325,7 @@ impl Coverage {
         if counts.is_empty() { String::new() } else { format!("finished: {}", counts.join(", ")) }
     }
 
-    pub(crate) fn assertion_counts(&self) -> String {
+    pub fn assertion_counts(&self) -> String {
         let Assertions { all, omitted, .. } = &self.assertions;
         let counts = [
             (all.iter().filter(|it| it.held > 0 && it.failure.is_none()).count(), "held"),
@@ -343,7 +343,7 @@ impl Coverage {
         Vec::from_iter(counts.map(|(count, result)| format!("{count} {result}"))).join(", ")
     }
 
-    pub(crate) fn never_held(&self) -> Vec<String> {
+    pub fn never_held(&self) -> Vec<String> {
         let missed = self.assertions.situations().filter(|(_, has_held)| !has_held);
         missed.map(|(name, _)| name[Assertion::SITUATION_PREFIX.len()..].to_owned()).collect()
     }
@@ -375,7 +375,7 @@ impl Coverage {
     }
 
     /// Says which disk model a failure needs.
-    pub(crate) fn disk_model_row(&self) -> Option<(&'static str, String)> {
+    pub fn disk_model_row(&self) -> Option<(&'static str, String)> {
         let text = match self.disk_model? {
             DiskModel::Ext4 => "ext4: the power losses dropped only what ext4 may drop",
             _ => "strict (POSIX): ext4 may lose less; try --disk-model ext4",
@@ -384,7 +384,7 @@ impl Coverage {
     }
 
     /// Adds to the count of a goal. A count of zero only declares that it is possible.
-    pub(crate) fn count(&mut self, goal: &str, times: u64) {
+    pub fn count(&mut self, goal: &str, times: u64) {
         self.never_reached.retain(|name| name != goal);
         if times > 0 {
             *self.reached.entry(goal.to_owned()).or_default() += times;
@@ -401,7 +401,7 @@ impl RunDir {
         read_json(&self.path().join(COVERAGE)).ok()
     }
 
-    pub(crate) fn write_coverage(&self, coverage: &Coverage) -> Result<(), StoreError> {
+    pub fn write_coverage(&self, coverage: &Coverage) -> Result<(), StoreError> {
         write_json(&self.path().join(COVERAGE), coverage)
     }
 }

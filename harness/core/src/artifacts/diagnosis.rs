@@ -10,7 +10,7 @@ use super::{Incident, IncidentKind, LogLine, RunDir, Stall, StoreError};
 
 const FILE: &str = "diagnosis.json";
 /// The version of that file.
-pub(crate) const DIAGNOSIS_VERSION: u32 = 1;
+pub const DIAGNOSIS_VERSION: u32 = 1;
 
 /// Says what happened to the data, and what else happened at that time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +97,7 @@ pub struct RareLine {
 
 impl Diagnosis {
     /// Returns whether an incident is the start of a fault that the headline blames.
-    pub(crate) fn is_suspect(&self, incident: &Incident) -> bool {
+    pub fn is_suspect(&self, incident: &Incident) -> bool {
         matches!(incident.kind, IncidentKind::Crash | IncidentKind::Fault)
             && self.suspects_ns.contains(&incident.at_ns)
     }
@@ -120,7 +120,7 @@ impl RunDir {
         read_json(&self.path().join(FILE)).ok().filter(|it: &Diagnosis| it.version == DIAGNOSIS_VERSION)
     }
 
-    pub(crate) fn write_diagnosis(&self, diagnosis: &Diagnosis) -> Result<(), StoreError> {
+    pub fn write_diagnosis(&self, diagnosis: &Diagnosis) -> Result<(), StoreError> {
         write_json(&self.path().join(FILE), diagnosis)
     }
 }

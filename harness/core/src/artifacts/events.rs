@@ -14,7 +14,7 @@ use super::{Stop, StoreError};
 use crate::cluster::Evidence;
 use crate::lab::Link;
 use crate::node_id::NodeId;
-use crate::plan::{FaultKind, PlannedFault};
+use crate::plan::{Entry, FaultKind};
 use crate::secrets;
 use crate::threads::Lock;
 
@@ -55,7 +55,7 @@ pub enum Event {
         evidence: Vec<Evidence>,
         /// The schedule entry that reproduces the fault. Scenarios have none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        done: Option<PlannedFault>,
+        done: Option<Entry>,
     },
     /// A fault ended.
     FaultUndone {
@@ -98,7 +98,8 @@ pub enum Event {
         /// A description of the exit.
         how: String,
         /// The last lines of its stderr.
-        last_words: Vec<String>,
+        #[serde(rename = "last_words")]
+        stderr_tail: Vec<String>,
     },
     /// The cluster serves again.
     Recovered {
@@ -142,7 +143,7 @@ pub struct EventLog {
     /// The number of faults that have been given a number.
     pub(super) faults: AtomicUsize,
     /// The faults that have begun.
-    pub(crate) verified: Mutex<Vec<VerifiedFault>>,
+    pub verified: Mutex<Vec<VerifiedFault>>,
 }
 
 impl EventLog {
@@ -289,7 +290,7 @@ impl FaultSpan {
     }
 
     /// Whether the fault ends the processes of its nodes.
-    pub(crate) fn stops_nodes(&self) -> bool {
+    pub fn stops_nodes(&self) -> bool {
         matches!(self.kind, FaultKind::Kill | FaultKind::Power | FaultKind::Damage)
     }
 

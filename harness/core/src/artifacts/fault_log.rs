@@ -9,7 +9,7 @@ use super::{Event, EventLog, RunDir, StoreError};
 use crate::cluster::{Evidence, NotVerified};
 use crate::lab::Link;
 use crate::node_id::NodeId;
-use crate::plan::{FaultKind, Kind, KindSet, PlannedFault, TypedFault};
+use crate::plan::{Entry, Fault, FaultKind, KindSet};
 use crate::threads::Lock;
 
 type Logged = Result<(), StoreError>;
@@ -17,18 +17,18 @@ type Logged = Result<(), StoreError>;
 /// Identifies a fault in the log.
 pub struct FaultEntry {
     pub number: usize,
-    pub kind: &'static Kind,
+    pub kind: FaultKind,
     pub name: String,
 }
 
 /// A fault that has begun.
 #[derive(Debug)]
-pub(crate) struct VerifiedFault {
-    pub(crate) number: usize,
-    pub(crate) kind: &'static Kind,
+pub struct VerifiedFault {
+    pub number: usize,
+    pub kind: FaultKind,
     /// The nodes and the links that it has hit, if it named them.
-    pub(crate) nodes: Vec<NodeId>,
-    pub(crate) links: BTreeSet<Link>,
+    pub nodes: Vec<NodeId>,
+    pub links: BTreeSet<Link>,
 }
 
 /// The released [`Event`] has only the released kind.
@@ -65,15 +65,15 @@ impl FaultLog<'_> {
         FaultEntry { number: fault, kind, name }: FaultEntry,
         links: BTreeSet<Link>,
         evidence: Vec<Evidence>,
-        done: Option<PlannedFault>,
+        done: Option<Entry>,
     ) -> Logged {
         let verified = VerifiedFault { number: fault, kind, nodes: Vec::new(), links: BTreeSet::new() };
         self.events.verified.locked().push(verified);
-        self.write(&Event::FaultBegan { fault, kind: kind.released, name, links, evidence, done }, kind)
+        self.write(&Event::FaultBegan { fault, kind: kind.category(), name, links, evidence, done }, kind)
     }
 
     /// Records what a fault that has begun has hit.
-    pub(crate) fn hit(self, fault: usize, nodes: Vec<NodeId>, links: BTreeSet<Link>) {
+    pub fn hit(self, fault: usize, nodes: Vec<NodeId>, links: BTreeSet<Link>) {
         if let Some(verified) = self.events.verified.locked().iter_mut().rfind(|it| it.number == fault) {
             (verified.nodes, verified.links) = (nodes, links);
         }
@@ -83,23 +83,23 @@ impl FaultLog<'_> {
         self.events.write(&Event::FaultUndone { fault, evidence })
     }
 
-    pub(crate) fn missed(self, FaultEntry { number: fault, kind, name }: FaultEntry, reason: &str) -> Logged {
+    pub fn missed(self, FaultEntry { number: fault, kind, name }: FaultEntry, reason: &str) -> Logged {
         let (at_ns, reason) = ((self.now_ns)(), reason.to_owned());
-        self.write(&Event::FaultMissed { at_ns, fault, kind: kind.released, name, reason }, kind)
+        self.write(&Event::FaultMissed { at_ns, fault, kind: kind.category(), name, reason }, kind)
     }
 
     /// Logs a fault of the plan that was not injected.
-    pub(crate) fn skipped(self, number: usize, fault: &TypedFault, reason: &str) -> Logged {
+    pub fn skipped(self, number: usize, fault: &Fault, reason: &str) -> Logged {
         self.missed(FaultEntry { number, kind: fault.kind, name: fault.to_string() }, reason)
     }
 
-    fn write(self, event: &Event, kind: &'static Kind) -> Logged {
-        self.events.append(&FaultEvent { event, true_kind: kind.name })
+    fn write(self, event: &Event, kind: FaultKind) -> Logged {
+        self.events.append(&FaultEvent { event, true_kind: kind.name() })
     }
 }
 
 impl EventLog {
-    pub(crate) fn not_verified(&self, at_ns: u64, fault: Option<usize>, failed: &NotVerified) -> Logged {
+    pub fn not_verified(&self, at_ns: u64, fault: Option<usize>, failed: &NotVerified) -> Logged {
         let NotVerified { action, reason, .. } = failed.clone();
         self.write(&Event::NotVerified { at_ns, fault, action, reason })
     }
@@ -107,7 +107,7 @@ impl EventLog {
 
 /// The kinds of the faults in an event log, by their numbers.
 #[derive(Debug, Default)]
-pub struct LoggedKinds(BTreeMap<usize, &'static Kind>);
+pub struct LoggedKinds(BTreeMap<usize, FaultKind>);
 
 impl LoggedKinds {
     /// Reads them. A log that is missing or damaged is reported by the code that reads its events.
@@ -121,7 +121,7 @@ impl LoggedKinds {
         let log = std::fs::read(dir.events()).unwrap_or_default();
         for line in String::from_utf8_lossy(&log).lines() {
             if let Ok(Line { fault, true_kind }) = serde_json::from_str(line)
-                && let Some(kind) = Kind::find(&true_kind)
+                && let Some(kind) = FaultKind::find(&true_kind)
             {
                 kinds.insert(fault, kind);
             }
@@ -130,8 +130,8 @@ impl LoggedKinds {
     }
 
     /// Returns the kind of a fault. The logs of the first releases have only its `released` kind.
-    pub(crate) fn of(&self, number: usize, released: FaultKind) -> &'static Kind {
-        self.0.get(&number).copied().unwrap_or(released.base())
+    pub fn of(&self, number: usize, released: FaultKind) -> FaultKind {
+        self.0.get(&number).copied().unwrap_or(released)
     }
 
     /// Returns the kinds of all faults, skipped or not.
@@ -140,8 +140,8 @@ impl LoggedKinds {
     }
 
     /// Returns the kinds behind a count of the summary.
-    pub(crate) fn counted_as(&self, released: FaultKind) -> KindSet {
-        let logged = self.all().filter(|kind| kind.released == released);
+    pub fn counted_as(&self, released: FaultKind) -> KindSet {
+        let logged = self.all().filter(|kind| kind.category() == released);
         if logged.is_empty() { KindSet::bases_of(&[released]) } else { logged }
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::plan::FaultKind;
 use crate::plan::KindSet;
-use crate::plan::faults::stalls;
 use crate::system::NodeRole;
 
 /// The row of a system without roles.
@@ -34,12 +34,11 @@ pub struct FaultCell {
     pub operations: u64,
     /// Their numbers in the event log, until the operations are counted.
     #[serde(skip)]
-    pub(crate) numbers: Vec<usize>,
+    pub numbers: Vec<usize>,
 }
 
 impl FaultTable {
     /// Explains the result of [`FaultTable::grid`].
-    #[doc(hidden)]
     pub const LEGEND: &str = "Each cell has the number of faults and, in parentheses, the operations that ran during them. \
                               A dash means that the kind is not allowed there, or has nothing to hit.";
 
@@ -50,7 +49,6 @@ impl FaultTable {
     }
 
     /// Adds the counts of another run.
-    #[doc(hidden)]
     pub fn add(&mut self, other: &FaultTable) {
         for (role, cells) in &other.roles {
             for (kind, cell) in cells {
@@ -62,18 +60,17 @@ impl FaultTable {
     }
 
     /// Returns the rows for display, the header first. Each has a kind, and then a cell for each role.
-    #[doc(hidden)]
     #[must_use]
     pub fn grid(&self) -> Vec<Vec<String>> {
         let mut rows =
             vec![Vec::from_iter(["fault".to_owned()].into_iter().chain(self.roles.keys().cloned()))];
         for kind in KindSet::all().iter() {
-            if !self.roles.values().any(|cells| cells.contains_key(kind.name)) {
+            if !self.roles.values().any(|cells| cells.contains_key(kind.name())) {
                 continue;
             }
             let mut row = vec![kind.to_string()];
             for cells in self.roles.values() {
-                row.push(match cells.get(kind.name) {
+                row.push(match cells.get(kind.name()) {
                     None => "-".to_owned(),
                     Some(FaultCell { faults: 0, .. }) => "never".to_owned(),
                     Some(FaultCell { faults, operations, .. }) => format!("{faults} ({operations})"),
@@ -85,7 +82,6 @@ impl FaultTable {
     }
 
     /// Returns [`FaultTable::grid`] as lines with aligned columns.
-    #[doc(hidden)]
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let grid = self.grid();
@@ -98,22 +94,22 @@ impl FaultTable {
     }
 
     /// Returns a cell, which is then possible.
-    pub(crate) fn cell_mut(&mut self, role: &NodeRole, kind: &str) -> &mut FaultCell {
+    pub fn cell_mut(&mut self, role: &NodeRole, kind: &str) -> &mut FaultCell {
         self.roles.entry(row_name(role).to_owned()).or_default().entry(kind.to_owned()).or_default()
     }
 
     /// Returns whether a kind can hit a role, and has not.
-    pub(crate) fn lacks(&self, role: &NodeRole, kind: &str) -> bool {
+    pub fn lacks(&self, role: &NodeRole, kind: &str) -> bool {
         self.roles.get(row_name(role)).and_then(|cells| cells.get(kind)).is_some_and(|cell| cell.faults == 0)
     }
 
     /// Returns whether a kind has hit any role.
-    pub(crate) fn has(&self, kind: &str) -> bool {
+    pub fn has(&self, kind: &str) -> bool {
         self.roles.values().any(|cells| cells.get(kind).is_some_and(|cell| cell.faults > 0))
     }
 
     /// Returns whether a role may have faults, and has had none.
-    pub(crate) fn has_spared(&self, role: &NodeRole) -> bool {
+    pub fn has_spared(&self, role: &NodeRole) -> bool {
         let mut cells = self.attacks_on(role);
         if cells.keys().any(|kind| !INCIDENTAL.contains(kind)) {
             cells.retain(|kind, _| !INCIDENTAL.contains(kind));
@@ -122,7 +118,7 @@ impl FaultTable {
     }
 
     /// Returns whether a role has had faults, and no operation ran during any of them.
-    pub(crate) fn was_idle(&self, role: &NodeRole) -> bool {
+    pub fn was_idle(&self, role: &NodeRole) -> bool {
         let cells = self.attacks_on(role);
         cells.values().any(|cell| cell.faults > 0) && cells.values().all(|cell| cell.operations == 0)
     }
@@ -131,7 +127,7 @@ impl FaultTable {
     fn attacks_on(&self, role: &NodeRole) -> BTreeMap<&str, &FaultCell> {
         let mut attacks = BTreeMap::new();
         for (kind, cell) in self.roles.get(row_name(role)).into_iter().flatten() {
-            if kind != stalls::KIND.name {
+            if kind != FaultKind::Stalls.name() {
                 attacks.insert(kind.as_str(), cell);
             }
         }

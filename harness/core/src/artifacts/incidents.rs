@@ -20,7 +20,7 @@ pub struct Incident {
     pub text: String,
     /// When a fault ended, or `u64::MAX` if it never did. For anything else it equals `at_ns`.
     #[serde(skip)]
-    pub(crate) until_ns: u64,
+    pub until_ns: u64,
 }
 
 /// The kinds of incidents, those that explain most first.

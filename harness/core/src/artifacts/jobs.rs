@@ -11,34 +11,34 @@ use super::rundir::{read_json, write_json};
 use super::{RunDir, StoreError};
 use crate::system::external::jobs::Promise;
 
-pub(crate) const JOBS_VERSION: u32 = 1;
+pub const JOBS_VERSION: u32 = 1;
 const JOBS: &str = "jobs.json";
 const EFFECTS: &str = "effects.jsonl";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JobsRecord {
-    pub(crate) version: u32,
-    pub(crate) promise: Promise,
+pub struct JobsRecord {
+    pub version: u32,
+    pub promise: Promise,
     /// The host name of each node that has one.
-    pub(crate) hostnames: BTreeMap<String, String>,
+    pub hostnames: BTreeMap<String, String>,
     /// Missing unless the wait for the jobs came to its end.
-    pub(crate) wait: Option<JobWait>,
+    pub wait: Option<JobWait>,
     /// Why the effects may be incomplete.
-    pub(crate) flaw: Option<String>,
+    pub flaw: Option<String>,
 }
 
 /// The wait after healing. Its times are real.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JobWait {
-    pub(crate) end: WaitEnd,
-    pub(crate) from_ns: u64,
-    pub(crate) until_ns: u64,
-    pub(crate) idle_timeout_ms: u64,
+pub struct JobWait {
+    pub end: WaitEnd,
+    pub from_ns: u64,
+    pub until_ns: u64,
+    pub idle_timeout_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum WaitEnd {
+pub enum WaitEnd {
     /// Waiting longer could not have changed the verdict.
     Decided,
     /// No job finished for the idle timeout.
@@ -49,20 +49,20 @@ pub(crate) enum WaitEnd {
 
 /// One run of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JobEffect {
-    pub(crate) job: u64,
-    pub(crate) node: String,
+pub struct JobEffect {
+    pub job: u64,
+    pub node: String,
     /// When the harness read it.
-    pub(crate) at_ns: u64,
+    pub at_ns: u64,
 }
 
 impl RunDir {
     /// Returns whether the run has the built-in workload `jobs`.
-    pub(crate) fn has_jobs(&self) -> bool {
+    pub fn has_jobs(&self) -> bool {
         self.path().join(JOBS).exists()
     }
 
-    pub(crate) fn read_jobs(&self) -> Result<JobsRecord, StoreError> {
+    pub fn read_jobs(&self) -> Result<JobsRecord, StoreError> {
         let path = self.path().join(JOBS);
         let record: JobsRecord = read_json(&path)?;
         if record.version != JOBS_VERSION {
@@ -72,16 +72,16 @@ impl RunDir {
         Ok(record)
     }
 
-    pub(crate) fn write_jobs(&self, record: &JobsRecord) -> Result<(), StoreError> {
+    pub fn write_jobs(&self, record: &JobsRecord) -> Result<(), StoreError> {
         write_json(&self.path().join(JOBS), record)
     }
 
-    pub(crate) fn effects(&self) -> PathBuf {
+    pub fn effects(&self) -> PathBuf {
         self.path().join(EFFECTS)
     }
 
     /// Reads the effects in the order of their times, ignoring a torn last line.
-    pub(crate) fn read_effects(&self) -> Result<Vec<JobEffect>, StoreError> {
+    pub fn read_effects(&self) -> Result<Vec<JobEffect>, StoreError> {
         let path = self.effects();
         let text = fs::read_to_string(&path).map_err(|source| StoreError::io(&path, source))?;
         let mut effects = Vec::new();

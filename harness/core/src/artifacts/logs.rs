@@ -86,7 +86,7 @@ impl LogLine {
     }
 
     /// Returns whether Ordeal has written it to mark the exit of its node.
-    pub(crate) fn marks_exit(&self) -> bool {
+    pub fn marks_exit(&self) -> bool {
         let event = self.node.as_deref().and_then(|node| self.text.strip_prefix("--- ")?.strip_prefix(node));
         event.is_some_and(|event| event.starts_with(EXIT_MARK))
     }
@@ -126,14 +126,14 @@ impl RunDir {
     }
 
     /// Returns whether the log of a node has one of these texts. That is much faster than reading its lines.
-    pub(crate) fn log_contains(&self, node: &str, texts: &[&str]) -> bool {
+    pub fn log_contains(&self, node: &str, texts: &[&str]) -> bool {
         let paths = LOG_FILES.iter().map(|name| self.nodes().join(node).join(name));
         let mut logs = paths.filter(|path| path.is_file()).flat_map(fs::read);
         logs.any(|log| texts.iter().any(|text| memchr::memmem::find(&log, text.as_bytes()).is_some()))
     }
 
     /// Returns the lines of one node.
-    pub(crate) fn node_log_lines(&self, node: &str) -> impl Iterator<Item = LogLine> + use<> {
+    pub fn node_log_lines(&self, node: &str) -> impl Iterator<Item = LogLine> + use<> {
         node_lines(&self.nodes(), node, &node.into(), &mut Cursor::default())
     }
 
@@ -143,7 +143,6 @@ impl RunDir {
     }
 
     /// Like [`RunDir::log_lines`], with names for the nodes.
-    #[doc(hidden)]
     pub fn named_log_lines(
         &self,
         added: Vec<LogLine>,

@@ -9,16 +9,16 @@ use crate::lab::router::{MessageCounts, NetworkCounts};
 
 /// The metrics that the Gossip Glomers challenges are graded on.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Results {
+pub struct Results {
     /// Missing if the harness was killed.
-    pub(crate) net: Option<Net>,
-    pub(crate) availability: OkFraction,
+    pub net: Option<Net>,
+    pub availability: OkFraction,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) workload: Option<SetResults>,
+    pub workload: Option<SetResults>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Net {
+pub struct Net {
     all: Traffic,
     clients: Traffic,
     servers: Traffic,
@@ -34,23 +34,23 @@ struct Traffic {
 
 /// The share of all invoked operations that succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) struct OkFraction {
-    pub(crate) count: usize,
-    pub(crate) ok_count: usize,
-    pub(crate) ok_fraction: f64,
+pub struct OkFraction {
+    pub count: usize,
+    pub ok_count: usize,
+    pub ok_fraction: f64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SetResults {
-    pub(crate) stable_count: usize,
-    pub(crate) stale_count: usize,
-    pub(crate) lost_count: usize,
+pub struct SetResults {
+    pub stable_count: usize,
+    pub stale_count: usize,
+    pub lost_count: usize,
     /// Milliseconds by quantile.
-    pub(crate) stable_latencies: BTreeMap<String, u64>,
+    pub stable_latencies: BTreeMap<String, u64>,
 }
 
 impl Net {
-    pub(crate) fn of(NetworkCounts { clients, servers }: NetworkCounts, operations: usize) -> Net {
+    pub fn of(NetworkCounts { clients, servers }: NetworkCounts, operations: usize) -> Net {
         let traffic = |parts: &[MessageCounts]| {
             let send_count = parts.iter().map(|part| part.send_count).sum();
             let recv_count = parts.iter().map(|part| part.recv_count).sum();
@@ -63,7 +63,7 @@ impl Net {
 
 impl Results {
     /// Returns labels and values for display.
-    pub(crate) fn rows(&self) -> Vec<(&'static str, String)> {
+    pub fn rows(&self) -> Vec<(&'static str, String)> {
         let net = self.net.map(|Net { all, servers, .. }| {
             let part = |it: Traffic| format!("{:.2} ({} messages)", it.msgs_per_op, it.msg_count);
             ("msgs-per-op", format!("servers {}, all {}", part(servers), part(all)))

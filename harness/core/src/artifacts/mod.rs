@@ -7,22 +7,19 @@ mod availability;
 mod coverage;
 mod diagnosis;
 mod events;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod fault_log;
+pub mod fault_log;
 mod fault_table;
 mod incidents;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod jepsen;
-pub(crate) mod jobs;
-pub(crate) mod logs;
+pub mod jepsen;
+pub mod jobs;
+pub mod logs;
 mod maelstrom;
 mod measure;
 mod names;
 mod problems;
 mod reproduction;
-pub(crate) mod require;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod result;
+pub mod require;
+pub mod result;
 mod rundir;
 mod speed;
 mod split_availability;
@@ -30,7 +27,7 @@ mod stalls;
 mod stop;
 mod summary;
 mod warnings;
-pub(crate) mod workload;
+pub mod workload;
 
 use std::fs;
 use std::io;
@@ -44,30 +41,27 @@ pub use availability::{
 pub use coverage::{
     ActionCount, AuditCounts, CommandCounts, Coverage, EpisodeSpan, EventCount, StateCount, Weakness,
 };
-pub(crate) use diagnosis::DIAGNOSIS_VERSION;
+pub use diagnosis::DIAGNOSIS_VERSION;
 pub use diagnosis::{Diagnosis, Effect, Observation, RareLine};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};
 pub use fault_table::{FaultCell, FaultTable};
 pub use incidents::{Incident, IncidentKind};
 pub use logs::LogLine;
-pub(crate) use maelstrom::{Net, OkFraction, Results, SetResults};
+pub use maelstrom::{Net, OkFraction, Results, SetResults};
 pub use measure::{FrameCounts, KindCount, Measure, WireCounts};
 pub use reproduction::Reproduction;
 pub use require::{REQUIREMENT_SYNTAX, Requirement, RequirementError};
 pub use result::RunOutcome;
-pub(crate) use result::RunResult;
+pub use result::RunResult;
 pub use rundir::{RunDir, RunState, tail};
 pub use speed::{RealTimeReplay, Recurrence, SpeedRecord};
-pub(crate) use split_availability::{SplitAvailability, SplitMetrics};
+pub use split_availability::{SplitAvailability, SplitMetrics};
 pub use stalls::{Stall, StallCounts};
 pub use stop::Stop;
 pub use summary::{
     AnomalyRecord, FaultCount, Finding, Latency, Operations, RunVerdict, SUMMARY_VERSION, Summary,
 };
-pub(crate) use warnings::{Warning, WarningKind};
-
-#[doc(hidden)]
-pub use crate::compat::artifacts::*;
+pub use warnings::{Warning, WarningKind};
 
 /// The free space that a run needs: a history of 30 s, a report, and the logs of a few nodes.
 pub const FREE_BYTES_MIN: u64 = 64 << 20;
@@ -128,7 +122,6 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    #[doc(hidden)]
     pub fn io(path: &Path, source: io::Error) -> Self {
         let hint = match source.kind() {
             io::ErrorKind::PermissionDenied => "use --store DIR with a writable directory",

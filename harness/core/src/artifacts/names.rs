@@ -17,14 +17,13 @@ const FILE: &str = "names.json";
 
 impl RunDir {
     /// Reads the names of the nodes. Runs of earlier releases have them only in their coverage.
-    #[doc(hidden)]
     #[must_use]
     pub fn names(&self) -> NodeNames {
         read_json(&self.path().join(FILE))
             .unwrap_or_else(|_| NodeNames::of_roles(&self.read_coverage().unwrap_or_default().roles))
     }
 
-    pub(crate) fn write_names(&self, names: &NodeNames) -> Result<(), StoreError> {
+    pub fn write_names(&self, names: &NodeNames) -> Result<(), StoreError> {
         if names.is_empty() { Ok(()) } else { write_json(&self.path().join(FILE), names) }
     }
 }
@@ -93,7 +92,7 @@ impl RunResult {
 
 impl NodeNames {
     /// Returns a problem for printing. Its signature stays the same.
-    pub(crate) fn problem(&self, problem: &Problem) -> Problem {
+    pub fn problem(&self, problem: &Problem) -> Problem {
         let named = |text: &str| match problem.kind {
             // These have the user's own words.
             ProblemKind::Assertion | ProblemKind::Command | ProblemKind::FailedCheck | ProblemKind::Other => {

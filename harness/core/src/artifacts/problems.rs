@@ -21,7 +21,7 @@ struct Stored {
 
 impl Summary {
     /// Derives the findings and the exit code from these problems, and stores them. Nothing else sets the two.
-    pub(crate) fn set_problems(&mut self, mut problems: Vec<Problem>) -> Result<(), StoreError> {
+    pub fn set_problems(&mut self, mut problems: Vec<Problem>) -> Result<(), StoreError> {
         problems.sort_by_key(|problem| problem.cause.rank());
         self.findings = problems.iter().map(Finding::of).collect();
         self.exit = self.findings.first().map_or(0, |first| first.code);
@@ -41,7 +41,7 @@ impl Finding {
 impl RunDir {
     /// Reads the problems behind the findings of a summary. Those of an earlier release, or of a summary that a program
     /// has changed, are rebuilt as far as its fields allow.
-    pub(crate) fn read_problems(&self, summary: &Summary) -> Vec<Problem> {
+    pub fn read_problems(&self, summary: &Summary) -> Vec<Problem> {
         if let Ok(Stored { version: VERSION, problems }) = read_json(&self.path().join(FILE))
             && problems.iter().map(Finding::of).eq(summary.findings.iter().cloned())
         {
@@ -65,7 +65,7 @@ impl RunDir {
 
 impl Problem {
     /// Creates the problem of a history that has failed its check, from its gravest anomaly.
-    pub(crate) fn of_anomaly(
+    pub fn of_anomaly(
         text: &str,
         anomaly: Option<&AnomalyRecord>,
         effect: Option<Effect>,
@@ -91,7 +91,7 @@ impl Problem {
     }
 
     /// Like [`Problem::of_anomaly`], for a further history of a run that has failed already.
-    pub(crate) fn of_further_anomaly(text: &str, anomaly: &AnomalyRecord) -> Problem {
+    pub fn of_further_anomaly(text: &str, anomaly: &AnomalyRecord) -> Problem {
         Problem::of_anomaly(text, Some(anomaly), None, None)
             .with_symptom(&normalize(&anomaly.kind).to_lowercase())
     }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::availability::{Metric, percent};
-use crate::plan::{FaultKind, Kind, KindSet};
+use crate::plan::{FaultKind, KindSet};
 
 /// The syntax of a requirement, for errors and help.
 pub const REQUIREMENT_SYNTAX: &str = "write METRIC<LIMIT, with a time for first, gap, recover or normal and a percentage for lost: \
@@ -19,19 +19,9 @@ pub struct Requirement {
     /// The fault kind that the limit applies to, or `None` for all.
     pub kind: Option<FaultKind>,
     /// The metric.
-    pub figure: Metric,
+    pub metric: Metric,
     /// The exclusive upper limit: nanoseconds, or thousandths of the throughput.
-    pub limit: u64,
-}
-
-/// A [`Requirement`] on any fault kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limit {
-    /// `None` for all kinds.
-    pub(crate) kind: Option<&'static Kind>,
-    pub(crate) metric: Metric,
-    /// The exclusive upper bound, in the unit of [`Requirement::limit`].
-    pub(crate) bound: u64,
+    pub bound: u64,
 }
 
 /// An invalid requirement.
@@ -47,57 +37,18 @@ const LIMIT_NS_MAX: u64 = 24 * 3_600 * 1_000_000_000;
 const LIMIT_PERMILLE_MAX: u64 = 1_000;
 
 impl Requirement {
-    /// Whether the requirement applies to faults of this kind.
-    #[must_use]
-    pub fn is_about(&self, kind: FaultKind) -> bool {
-        self.kind.is_none_or(|own| own == kind)
-    }
-}
-
-impl Limit {
     /// Returns whether it applies to the faults of a kind. A limit on a base kind covers all that are counted as that.
-    pub(crate) fn applies_to(&self, kind: &Kind) -> bool {
-        self.kind.is_none_or(|own| own == kind || own == kind.released.base())
+    pub fn applies_to(&self, kind: FaultKind) -> bool {
+        self.kind.is_none_or(|own| own == kind || own == kind.category())
     }
 
     /// Returns whether it applies to any of these kinds.
     pub fn applies_to_any(&self, kinds: KindSet) -> bool {
         kinds.iter().any(|kind| self.applies_to(kind))
     }
-
-    /// Returns it in the released form, which can name only a base kind.
-    pub(super) fn to_requirement(self) -> Option<Requirement> {
-        let kind = match self.kind {
-            None => None,
-            Some(kind) if kind.is_base() => Some(kind.family),
-            Some(_) => return None,
-        };
-        Some(Requirement { kind, figure: self.metric, limit: self.bound })
-    }
-}
-
-impl From<Requirement> for Limit {
-    fn from(requirement: Requirement) -> Limit {
-        Limit {
-            kind: requirement.kind.map(FaultKind::base),
-            metric: requirement.figure,
-            bound: requirement.limit,
-        }
-    }
 }
 
 impl FromStr for Requirement {
-    type Err = RequirementError;
-
-    /// Parses `METRIC<LIMIT` or `KIND.METRIC<LIMIT`, where the kind is a [`FaultKind`].
-    fn from_str(text: &str) -> Result<Self, RequirementError> {
-        let message =
-            format!("`{text}`: a `Requirement` cannot name this kind; pass it as the flag --require");
-        text.parse::<Limit>()?.to_requirement().ok_or(RequirementError { message })
-    }
-}
-
-impl FromStr for Limit {
     type Err = RequirementError;
 
     /// Parses `METRIC<LIMIT` or `KIND.METRIC<LIMIT`. Spaces around each part are ignored.
@@ -124,12 +75,12 @@ impl FromStr for Limit {
         };
         let limit =
             read.ok_or_else(|| invalid(format!("`{text}`: `{limit}` is not a valid limit for {metric}")))?;
-        Ok(Limit { kind, metric, bound: limit })
+        Ok(Requirement { kind, metric, bound: limit })
     }
 }
 
-fn find_kind(name: &str) -> Result<&'static Kind, String> {
-    match Kind::find(&name.to_ascii_lowercase()) {
+fn find_kind(name: &str) -> Result<FaultKind, String> {
+    match FaultKind::find(&name.to_ascii_lowercase()) {
         Some(kind) if kind.is_background() => {
             Err(format!("`{kind}` lasts for the whole run, so it has no start or end to measure from"))
         }
@@ -161,7 +112,7 @@ fn read_thousandths(number: &str) -> Option<u64> {
     whole.parse::<u64>().ok()?.checked_mul(1_000)?.checked_add(part)
 }
 
-impl fmt::Display for Limit {
+impl fmt::Display for Requirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(kind) = self.kind {
             write!(f, "{kind}.")?;
@@ -175,12 +126,6 @@ impl fmt::Display for Limit {
                 write!(f, "{metric}<{number}{unit}")
             }
         }
-    }
-}
-
-impl fmt::Display for Requirement {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Limit::from(*self).fmt(f)
     }
 }
 
@@ -202,7 +147,7 @@ mod tests {
 
     fn check(text: &str, kind: Option<FaultKind>, metric: Metric, limit: u64) {
         let read: Requirement = text.parse().unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(read, Requirement { kind, figure: metric, limit }, "{text}");
+        assert_eq!(read, Requirement { kind, metric, bound: limit }, "{text}");
         assert_eq!(read.to_string().parse(), Ok(read), "round trip: {read}");
         let json = serde_json::to_string(&read).unwrap();
         assert_eq!(serde_json::from_str::<Requirement>(&json).unwrap(), read, "{json}");

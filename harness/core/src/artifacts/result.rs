@@ -14,7 +14,7 @@ use super::{
     Weakness,
 };
 use crate::exit::Cause;
-use crate::plan::{Kind, KindSet};
+use crate::plan::{FaultKind, KindSet};
 use crate::problem::signature::{LOST, signature};
 use crate::problem::{Problem, ProblemKind};
 
@@ -30,9 +30,9 @@ pub struct RunResult {
     pub coverage: Option<Coverage>,
     pub workload: Option<WorkloadRecord>,
     pub diagnosis: Option<Diagnosis>,
-    pub(crate) maelstrom: Option<Results>,
+    pub maelstrom: Option<Results>,
     /// The evidence for the first of the summary's warnings.
-    pub(crate) warning_details: Vec<Warning>,
+    pub warning_details: Vec<Warning>,
 }
 
 /// The result of a run: the `outcome` field of its JSON.
@@ -76,24 +76,24 @@ struct Json<'a> {
 }
 
 /// The number of verified faults of one kind.
-pub(crate) struct KindCount {
-    pub(crate) kind: &'static Kind,
-    pub(crate) verified: usize,
+pub struct KindCount {
+    pub kind: FaultKind,
+    pub verified: usize,
 }
 
 impl RunResult {
     /// Returns a count for each kind that was verified.
-    pub(crate) fn verified_faults(&self) -> Vec<KindCount> {
+    pub fn verified_faults(&self) -> Vec<KindCount> {
         let mut counts = Vec::new();
         for released in &self.summary.faults {
             // The summary counts other kinds with their base kind. Scenarios and older runs have only that number.
             let base = counts.len();
-            counts.push(KindCount { kind: released.kind.base(), verified: released.verified });
+            counts.push(KindCount { kind: released.kind, verified: released.verified });
             let Some(coverage) = &self.coverage else { continue };
             for kind in KindSet::all().iter() {
-                if kind.released == released.kind
+                if kind.category() == released.kind
                     && !kind.is_base()
-                    && let Some(&verified) = coverage.faults.get(kind.name)
+                    && let Some(&verified) = coverage.faults.get(kind.name())
                 {
                     counts[base].verified = counts[base].verified.saturating_sub(verified);
                     counts.push(KindCount { kind, verified });
@@ -186,7 +186,7 @@ impl RunResult {
 
     /// Returns the problems after the one that the headline states. If the headline is not about the history, the
     /// history has a row of its own, which says when it decides nothing.
-    pub(crate) fn other_problems(&self) -> impl Iterator<Item = &Problem> {
+    pub fn other_problems(&self) -> impl Iterator<Item = &Problem> {
         let is_of_history =
             |first: &Problem| matches!(first.cause, Cause::NotLinearizable | Cause::Undecided);
         let shows_undecided = self.problems.first().is_some_and(is_of_history);
@@ -240,7 +240,7 @@ impl RunResult {
         self.coverage.as_ref().map_or(&[], |coverage| &coverage.weak)
     }
 
-    pub(crate) fn kept_promise(&self) -> Option<&KeptPromise> {
+    pub fn kept_promise(&self) -> Option<&KeptPromise> {
         self.workload.as_ref()?.result.as_ref()?.strongest_kept.as_ref()
     }
 
@@ -283,7 +283,6 @@ impl Summary {
     }
 
     /// The directory in which the run was recorded.
-    #[doc(hidden)]
     pub fn run_dir(&self) -> RunDir {
         RunDir::new(self.dir.clone().into())
     }

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::require::Limit;
 use super::workload::{WORKLOAD_VERSION, WorkloadRecord};
 use super::{Event, Requirement, Results, RunResult, StoreError, Summary, read_events};
 use crate::lab::router;
@@ -56,7 +55,7 @@ pub(super) enum Named<T> {
 }
 
 impl RunDir {
-    pub(crate) fn new(path: PathBuf) -> Self {
+    pub fn new(path: PathBuf) -> Self {
         RunDir { path }
     }
 
@@ -119,12 +118,11 @@ impl RunDir {
     }
 
     /// Returns the path of the history of a workload that ran beside the run's own.
-    pub(crate) fn companion_history(&self, workload: &str) -> PathBuf {
+    pub fn companion_history(&self, workload: &str) -> PathBuf {
         self.path.join(format!("history-{workload}.jsonl"))
     }
 
     /// Reads `workload.json`. Scenarios and runs of earlier releases have none.
-    #[doc(hidden)]
     pub fn read_workload(&self) -> Result<Option<WorkloadRecord>, StoreError> {
         let path = self.path.join(WORKLOAD);
         let Some(record) = path.exists().then(|| read_json::<WorkloadRecord>(&path)).transpose()? else {
@@ -141,7 +139,7 @@ impl RunDir {
         Err(StoreError::Damaged { path, reason })
     }
 
-    pub(crate) fn write_workload(&self, record: &WorkloadRecord) -> Result<(), StoreError> {
+    pub fn write_workload(&self, record: &WorkloadRecord) -> Result<(), StoreError> {
         write_json(&self.path.join(WORKLOAD), record)
     }
 
@@ -153,7 +151,6 @@ impl RunDir {
     }
 
     /// Returns whether a router carried the run's messages, as it does for Maelstrom nodes.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_routed(&self) -> bool {
         self.path.join(router::journal::FILES[0]).exists()
@@ -185,7 +182,7 @@ impl RunDir {
         self.write_schedule_with(script, &Options::default(), remark)
     }
 
-    pub(crate) fn write_schedule_with(
+    pub fn write_schedule_with(
         &self,
         script: &Script,
         options: &Options,
@@ -223,7 +220,6 @@ impl RunDir {
         self.write_shrunk_with(script, &self.read_options()?, remark)
     }
 
-    #[doc(hidden)]
     pub fn write_shrunk_with(
         &self,
         script: &Script,
@@ -235,43 +231,18 @@ impl RunDir {
         write_atomically(&self.shrunk(), format!("# {remark}\n{text}").as_bytes())
     }
 
-    /// Reads the availability requirements that a [`Requirement`] can hold. A missing file means that there are none.
-    ///
-    /// # Errors
-    /// If the file is damaged.
+    /// Reads the availability requirements. A missing file means that there are none.
     pub fn read_requirements(&self) -> Result<Vec<Requirement>, StoreError> {
-        Ok(self.read_limits()?.into_iter().filter_map(Limit::to_requirement).collect())
-    }
-
-    /// Like [`RunDir::read_requirements`], with those on any fault kind.
-    #[doc(hidden)]
-    pub fn read_limits(&self) -> Result<Vec<Limit>, StoreError> {
         let path = self.path.join(REQUIRE);
-        let mut limits = Vec::new();
-        if path.exists() {
-            for text in read_json::<Vec<String>>(&path)? {
-                match text.parse::<Limit>() {
-                    Ok(limit) => limits.push(limit),
-                    Err(error) => return Err(StoreError::Damaged { path, reason: error.to_string() }),
-                }
-            }
-        }
-        Ok(limits)
+        if path.exists() { read_json(&path) } else { Ok(Vec::new()) }
     }
 
     /// Writes the availability requirements, if there are any.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
-    pub fn write_requirements(&self, requirements: &[Requirement]) -> Result<(), StoreError> {
-        self.write_limits(&Vec::from_iter(requirements.iter().copied().map(Limit::from)))
-    }
-
-    pub(crate) fn write_limits(&self, limits: &[Limit]) -> Result<(), StoreError> {
+    pub fn write_requirements(&self, limits: &[Requirement]) -> Result<(), StoreError> {
         if limits.is_empty() {
             return Ok(());
         }
-        write_json(&self.path.join(REQUIRE), &Vec::from_iter(limits.iter().map(Limit::to_string)))
+        write_json(&self.path.join(REQUIRE), &Vec::from_iter(limits.iter().map(Requirement::to_string)))
     }
 
     /// Reads the event log, ignoring a torn last line.
@@ -301,7 +272,6 @@ impl RunDir {
     }
 
     /// Returns the directory in which the run was recorded, which its logs may name.
-    #[doc(hidden)]
     #[must_use]
     pub fn recorded_path(&self) -> PathBuf {
         let summary = read_json::<Summary>(&self.path.join(VERDICT));
@@ -316,30 +286,30 @@ impl RunDir {
         write_json(&self.path.join(VERDICT), &RunResult::read(self.clone(), summary).json())
     }
 
-    pub(crate) fn observations(&self) -> PathBuf {
+    pub fn observations(&self) -> PathBuf {
         self.path.join(OBSERVATIONS)
     }
 
-    pub(crate) fn write_observations(&self, lines: &[u8]) -> Result<(), StoreError> {
+    pub fn write_observations(&self, lines: &[u8]) -> Result<(), StoreError> {
         let path = self.observations();
         secrets::write(&path, lines).map_err(|error| StoreError::io(&path, error))
     }
 
     /// Reads the router's counts. Only a Maelstrom test has them.
-    pub(crate) fn read_network_counts(&self) -> Option<NetworkCounts> {
+    pub fn read_network_counts(&self) -> Option<NetworkCounts> {
         read_json(&self.path.join(NETWORK)).ok()
     }
 
-    pub(crate) fn write_network_counts(&self, counts: &NetworkCounts) -> Result<(), StoreError> {
+    pub fn write_network_counts(&self, counts: &NetworkCounts) -> Result<(), StoreError> {
         write_json(&self.path.join(NETWORK), counts)
     }
 
     /// Reads the metrics of a Maelstrom test.
-    pub(crate) fn read_results(&self) -> Option<Results> {
+    pub fn read_results(&self) -> Option<Results> {
         read_json(&self.path.join(RESULTS)).ok()
     }
 
-    pub(crate) fn write_results(&self, results: &Results) -> Result<(), StoreError> {
+    pub fn write_results(&self, results: &Results) -> Result<(), StoreError> {
         write_json(&self.path.join(RESULTS), results)
     }
 

@@ -94,7 +94,7 @@ impl fmt::Display for RealTimeReplay {
 
 impl Coverage {
     /// Says which clock the run's times are on, unless its speed is 1.
-    pub(crate) fn speed_row(&self) -> Option<(&'static str, String)> {
+    pub fn speed_row(&self) -> Option<(&'static str, String)> {
         let factor = self.speed.as_ref()?.factor;
         let failover = self
             .failover_ms
@@ -113,7 +113,7 @@ impl RunResult {
     }
 
     /// Like [`RunResult::speed_rows`], with the command for a complete replay on this machine if one is needed.
-    pub(crate) fn local_speed_rows(&self) -> Vec<(&'static str, String)> {
+    pub fn local_speed_rows(&self) -> Vec<(&'static str, String)> {
         let mut rows = self.speed_rows();
         if self.replay_at_speed_1().is_some_and(|replay| replay.is_partial()) {
             let run = ordeal_history::display::shell_word(&self.summary.dir);

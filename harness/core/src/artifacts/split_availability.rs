@@ -7,32 +7,32 @@ use serde::{Deserialize, Serialize};
 use super::fault_log::LoggedKinds;
 use super::rundir::{read_json, write_json};
 use super::{Availability, RunDir, StoreError, Unavailability};
-use crate::plan::Kind;
+use crate::plan::FaultKind;
 
 const FILE: &str = "availability.json";
 
 /// Two fields of a run's JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SplitAvailability {
+pub struct SplitAvailability {
     #[serde(rename = "write_availability")]
-    pub(crate) writes: Availability,
+    pub writes: Availability,
     #[serde(rename = "read_availability")]
-    pub(crate) reads: Availability,
+    pub reads: Availability,
 }
 
 /// The metrics of one fault, or the worst of one kind.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SplitMetrics {
-    pub(crate) writes: Unavailability,
-    pub(crate) reads: Unavailability,
+pub struct SplitMetrics {
+    pub writes: Unavailability,
+    pub reads: Unavailability,
 }
 
 impl SplitAvailability {
-    pub(crate) fn of_fault(&self, fault: usize) -> SplitMetrics {
-        self.select(|part| Some(part.faults.iter().find(|own| own.fault == fault)?.absence))
+    pub fn of_fault(&self, fault: usize) -> SplitMetrics {
+        self.select(|part| Some(part.faults.iter().find(|own| own.fault == fault)?.metrics))
     }
 
-    pub(crate) fn worst_of(&self, kind: &Kind, logged: &LoggedKinds) -> SplitMetrics {
+    pub fn worst_of(&self, kind: FaultKind, logged: &LoggedKinds) -> SplitMetrics {
         self.select(|part| Some(part.worst_by_kind(logged).iter().find(|row| row.kind == kind)?.metrics))
     }
 
@@ -46,11 +46,11 @@ impl SplitAvailability {
 
 impl RunDir {
     /// Only a run with faults, reads and writes has this file, and none of an earlier release.
-    pub(crate) fn read_split_availability(&self) -> Option<SplitAvailability> {
+    pub fn read_split_availability(&self) -> Option<SplitAvailability> {
         read_json(&self.path().join(FILE)).ok()
     }
 
-    pub(crate) fn write_split_availability(&self, split: &SplitAvailability) -> Result<(), StoreError> {
+    pub fn write_split_availability(&self, split: &SplitAvailability) -> Result<(), StoreError> {
         write_json(&self.path().join(FILE), split)
     }
 }

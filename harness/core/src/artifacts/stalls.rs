@@ -54,12 +54,12 @@ impl Stall {
         exact_pattern(&self.function)
     }
 
-    pub(crate) fn length_ns(&self) -> u64 {
+    pub fn length_ns(&self) -> u64 {
         self.until_ns.saturating_sub(self.at_ns)
     }
 
     /// Describes it without its time.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         format!("{} for {} ms at {}", self.node, self.length_ns() / 1_000_000, self.function)
     }
 }
@@ -83,12 +83,12 @@ impl StallCounts {
 }
 
 impl RunDir {
-    pub(crate) fn stalls(&self) -> PathBuf {
+    pub fn stalls(&self) -> PathBuf {
         self.path().join("stalls.jsonl")
     }
 
     /// Reads the stalls, if the run had any. A torn line is ignored.
-    pub(crate) fn read_stalls(&self) -> impl Iterator<Item = Stall> + use<> {
+    pub fn read_stalls(&self) -> impl Iterator<Item = Stall> + use<> {
         let lines = File::open(self.stalls()).into_iter().flat_map(|file| BufReader::new(file).lines());
         lines.map_while(Result::ok).filter_map(|line| serde_json::from_str(&line).ok())
     }

@@ -13,22 +13,22 @@ const VERSION: u32 = 1;
 
 /// An entry of the field `warning_details` of a run's JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Warning {
-    pub(crate) kind: WarningKind,
-    pub(crate) nodes: Vec<NodeId>,
+pub struct Warning {
+    pub kind: WarningKind,
+    pub nodes: Vec<NodeId>,
     /// When it began, in nanoseconds of the run.
-    pub(crate) at_ns: u64,
+    pub at_ns: u64,
     /// Ordeal's own words.
-    pub(crate) message: String,
+    pub message: String,
     /// The error of a program that completes the message, in one line.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// The lines of a node's log that show it.
-    pub(crate) log: Vec<String>,
+    pub log: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum WarningKind {
+pub enum WarningKind {
     DeadThread,
     ExtraLeaders,
     NoWrites,
@@ -45,11 +45,11 @@ struct Stored {
 }
 
 impl Warning {
-    pub(crate) fn new(kind: WarningKind, nodes: Vec<NodeId>, at_ns: u64, message: String) -> Warning {
+    pub fn new(kind: WarningKind, nodes: Vec<NodeId>, at_ns: u64, message: String) -> Warning {
         Warning { kind, nodes, at_ns, message, error: None, log: Vec::new() }
     }
 
-    pub(crate) fn sentence(&self) -> String {
+    pub fn sentence(&self) -> String {
         match &self.error {
             Some(error) => format!("{}: {error}", self.message),
             None => self.message.clone(),
@@ -57,7 +57,7 @@ impl Warning {
     }
 
     /// Lists nodes for a message, as in `n1, n2 and n3`.
-    pub(crate) fn list(nodes: &[NodeId]) -> String {
+    pub fn list(nodes: &[NodeId]) -> String {
         let names = Vec::from_iter(nodes.iter().map(ToString::to_string));
         match names.split_last() {
             Some((last, others)) if !others.is_empty() => format!("{} and {last}", others.join(", ")),
@@ -68,7 +68,7 @@ impl Warning {
 
 impl RunDir {
     /// Reads the warnings. A run without any has no such file.
-    pub(crate) fn read_warnings(&self) -> Vec<Warning> {
+    pub fn read_warnings(&self) -> Vec<Warning> {
         match read_json(&self.path().join(FILE)) {
             Ok(Stored { version: VERSION, warnings }) => warnings,
             _ => Vec::new(),
@@ -76,7 +76,7 @@ impl RunDir {
     }
 
     /// Adds to the stored warnings one that is new. They are kept in the order of their kinds.
-    pub(crate) fn add_warning(&self, warning: Warning) -> Result<(), StoreError> {
+    pub fn add_warning(&self, warning: Warning) -> Result<(), StoreError> {
         let mut warnings = self.read_warnings();
         if warnings.contains(&warning) {
             return Ok(());

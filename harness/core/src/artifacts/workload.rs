@@ -67,7 +67,7 @@ pub struct OwnResult {
 
 impl KeptPromise {
     /// Returns the finding and the advice, one line each.
-    pub(crate) fn advice(&self) -> [String; 2] {
+    pub fn advice(&self) -> [String; 2] {
         let KeptPromise { promise, undecided } = self;
         let mut finding = format!("no fault is needed; the strongest promise kept is {promise}");
         if !undecided.is_empty() {
@@ -78,14 +78,14 @@ impl KeptPromise {
 }
 
 impl OwnResult {
-    pub(crate) fn reason(&self) -> &str {
+    pub fn reason(&self) -> &str {
         self.symptom.as_deref().unwrap_or(self.sentence.trim_start_matches("invalid: "))
     }
 }
 
 impl WorkloadRecord {
     /// Returns labels and values for display.
-    pub(crate) fn rows(&self) -> Vec<(&'static str, String)> {
+    pub fn rows(&self) -> Vec<(&'static str, String)> {
         let Some(result) = self.result.as_ref().filter(|result| !result.permitted.is_empty()) else {
             return Vec::new();
         };

@@ -21,7 +21,7 @@ const THROTTLE_PERIOD: Duration = Duration::from_millis(50);
 
 /// An active resource limit.
 #[derive(Debug)]
-pub(crate) enum ActiveLimit {
+pub enum ActiveLimit {
     /// CPU throttling, which ends when this is dropped.
     Time(Throttle),
     /// A lowered rlimit, with the main pid and each process's previous limit.
@@ -30,7 +30,7 @@ pub(crate) enum ActiveLimit {
 
 /// A resource that has an rlimit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Limited {
+pub enum Limited {
     Files,
     Memory,
 }
@@ -54,7 +54,7 @@ impl Limited {
 
 /// A thread that throttles a node.
 #[derive(Debug)]
-pub(crate) struct Throttle {
+pub struct Throttle {
     /// Dropping this stops the thread.
     end: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,

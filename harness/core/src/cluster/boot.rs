@@ -232,7 +232,7 @@ pub(super) fn prepare_jobs(system: &ExternalSystem) -> anyhow::Result<()> {
 
 impl Cluster {
     /// Fails if a node of a starting cluster has exited, unless it may be started again or left out.
-    pub(crate) fn check_started(&self, system: &ExternalSystem) -> anyhow::Result<()> {
+    pub fn check_started(&self, system: &ExternalSystem) -> anyhow::Result<()> {
         for (&node, slot) in &self.slots {
             let Err(error) = stays_alive(&slot.process, Duration::ZERO) else { continue };
             let has_finished =

@@ -19,12 +19,12 @@ use crate::system::System;
 use crate::threads::concurrently;
 
 /// Its nodes are killed when this is dropped, and their disks are discarded.
-pub(crate) struct ClusterCopy(Cluster);
+pub struct ClusterCopy(Cluster);
 
 impl ClusterCopy {
     /// Mounts the images in the directory of `config`, with empty logs. No node is started. `start_time` is that of
     /// the original.
-    pub(crate) fn mount(
+    pub fn mount(
         (config, speed): (&ClusterConfig, Speed),
         (lab, system): (Arc<dyn Lab>, Arc<dyn System>),
         images: &[(NodeId, Image)],
@@ -52,16 +52,16 @@ impl ClusterCopy {
     }
 
     /// Starts nodes, and waits for them as a restart does.
-    pub(crate) fn start_nodes(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
+    pub fn start_nodes(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
         concurrently(nodes, |&node| self.0.start_node(node, false)).map(drop)
     }
 
-    pub(crate) fn start_exited(&self) -> anyhow::Result<()> {
+    pub fn start_exited(&self) -> anyhow::Result<()> {
         let mut exited = self.0.slots.iter().filter(|(_, slot)| slot.process.has_failed_late());
         exited.try_for_each(|(&node, _)| self.0.spawn_node(node, false).map(drop))
     }
 
-    pub(crate) fn first_crash(&self) -> Option<Crash> {
+    pub fn first_crash(&self) -> Option<Crash> {
         self.0.crashes().into_iter().min_by_key(|crash| crash.at)
     }
 }

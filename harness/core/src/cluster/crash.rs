@@ -19,21 +19,21 @@ const SEARCHED_BYTES_MAX: usize = 16 << 10;
 
 /// An unexpected exit, or a log line that reports a crash or corruption. A line and the exit after it are one crash.
 #[derive(Debug, Clone)]
-pub(crate) struct Crash {
-    pub(crate) node: NodeId,
-    pub(crate) at: Instant,
+pub struct Crash {
+    pub node: NodeId,
+    pub at: Instant,
     /// The exit code, signal or log line.
-    pub(crate) cause: String,
-    pub(crate) signal: Option<FatalSignal>,
+    pub cause: String,
+    pub signal: Option<FatalSignal>,
     /// Whether the exit looks like a clean shutdown on SIGTERM or SIGINT.
-    pub(crate) is_clean: bool,
-    pub(crate) was_starting: bool,
+    pub is_clean: bool,
+    pub was_starting: bool,
     /// The end of its output, once it has exited.
-    pub(crate) last_lines: Vec<String>,
+    pub last_lines: Vec<String>,
     /// The message and the first frame of the stack trace with which it exited.
     trace: Option<String>,
     /// The end of its output since its start.
-    pub(crate) log: Option<String>,
+    pub log: Option<String>,
 }
 
 impl Crash {
@@ -51,17 +51,17 @@ impl Crash {
         }
     }
 
-    pub(crate) fn is_corruption(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         self.cause.starts_with(CORRUPTION_REPORT)
     }
 
     /// Keeps what matters of the node's output since its start.
-    pub(crate) fn set_output(&mut self, output: &str) {
+    pub fn set_output(&mut self, output: &str) {
         self.trace = stack_trace::summary(output);
         self.log = Some(without_colours(end(output, SEARCHED_BYTES_MAX)));
     }
 
-    pub(crate) fn problem(&self) -> Problem {
+    pub fn problem(&self) -> Problem {
         let Crash { node, cause, .. } = self;
         if self.is_corruption() {
             return Problem {
@@ -93,7 +93,7 @@ impl Crash {
     }
 
     /// Returns whether it adds nothing to an earlier crash: it has the same signature, signal and explanation.
-    pub(crate) fn repeats(&self, earlier: &Crash) -> bool {
+    pub fn repeats(&self, earlier: &Crash) -> bool {
         self.problem().has_signature(&earlier.problem().signature)
             && self.signal == earlier.signal
             && template_within(self.explanation(), usize::MAX)

@@ -6,10 +6,10 @@
 /// The error of a node that was spawned, and then exited or did not become ready.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-pub(crate) struct FailedStart(anyhow::Error);
+pub struct FailedStart(anyhow::Error);
 
 impl FailedStart {
-    pub(crate) fn mark(error: anyhow::Error) -> anyhow::Error {
+    pub fn mark(error: anyhow::Error) -> anyhow::Error {
         FailedStart(error).into()
     }
 }

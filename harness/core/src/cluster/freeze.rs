@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub struct Frozen<'a> {
     locked: Vec<LockedNode<'a>>,
     /// A description of each node's state, in id order.
-    pub told: Vec<(NodeId, String)>,
+    pub descriptions: Vec<(NodeId, String)>,
 }
 
 /// A locked node.
@@ -49,9 +49,9 @@ impl Cluster {
             std::thread::sleep(POLL_INTERVAL);
         }
         let left_out = |(node, _)| (node, "left out: it was being started, stopped or killed".to_owned());
-        frozen.told.extend(moving.into_iter().map(left_out));
+        frozen.descriptions.extend(moving.into_iter().map(left_out));
         frozen.prove();
-        frozen.told.sort();
+        frozen.descriptions.sort();
         frozen
     }
 }
@@ -74,7 +74,7 @@ impl<'a> Frozen<'a> {
             NodeState::Crashed { how: cause, .. } => (None, Some(format!("has crashed: {cause}"))),
         };
         // `prove` describes the stopped nodes.
-        self.told.extend(description.map(|description| (node, description)));
+        self.descriptions.extend(description.map(|description| (node, description)));
         self.locked.push(LockedNode { node, slot, pid, _guard: action_lock });
         true
     }
@@ -87,7 +87,7 @@ impl<'a> Frozen<'a> {
                 Ok(proof) => format!("pid {pid} is stopped, {proof}"),
                 Err(error) => format!("pid {pid} is NOT stopped: {error}"),
             };
-            self.told.push((node, description));
+            self.descriptions.push((node, description));
         }
     }
 }

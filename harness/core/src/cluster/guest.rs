@@ -23,7 +23,6 @@ use crate::threads::Lock;
 const IP_VARIABLE: &str = "NODE_IP";
 
 /// A command that runs in a node. It dies with the thread that started it.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Guest(Mutex<Child>);
 
@@ -55,7 +54,6 @@ impl Guest {
 impl Cluster {
     /// Starts a command with the network, the files and the environment of a node, which may be down. With `has_terminal`,
     /// the first of the standard streams is a new terminal for it to control.
-    #[doc(hidden)]
     pub fn start_guest(
         &self,
         node: NodeId,

@@ -20,7 +20,7 @@ use crate::system::sdk::Collector;
 use crate::threads::concurrently;
 
 /// The defaults are those of a node that prints a line when it is ready.
-pub(crate) trait Lifecycle {
+pub trait Lifecycle {
     /// Lets the nodes report assertions through files in `dir`, if they can. The run's clock began at `origin`.
     fn collect_assertions(&self, _dir: &Path, _origin: Instant) -> anyhow::Result<Option<Arc<Collector>>> {
         Ok(None)
@@ -162,7 +162,7 @@ struct ReadyLine;
 impl Lifecycle for ReadyLine {}
 
 /// Adapts a [`System`]. This is the one place that asks a running system what kind it is.
-pub(crate) fn lifecycle_of(system: &dyn System) -> &dyn Lifecycle {
+pub fn lifecycle_of(system: &dyn System) -> &dyn Lifecycle {
     match (system.external(), system.maelstrom()) {
         (Some(system), _) => system,
         (None, Some(system)) => system,

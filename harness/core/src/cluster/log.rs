@@ -14,9 +14,9 @@ use crate::system::rotating_file::RotatingFile;
 use crate::system::{printable, stack_trace};
 
 /// Follows the name of a log in that of its times.
-pub(crate) const TIMES_SUFFIX: &str = ".times";
+pub const TIMES_SUFFIX: &str = ".times";
 /// The start of a file of times, with the version of the format.
-pub(crate) const TIMES_HEADER: &str = "ordeal-log-times 1";
+pub const TIMES_HEADER: &str = "ordeal-log-times 1";
 
 /// Lines that arrive within this time share a stamp, so that a flood of output costs few further writes.
 const RESOLUTION_NS: u64 = 500_000;

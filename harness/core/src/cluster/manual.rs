@@ -14,28 +14,24 @@ const IMPAIRED_START_TIME_MIN: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Returns whether this machine can replace the clocks of any program.
-    #[doc(hidden)]
     #[must_use]
     pub fn can_replace_clocks() -> bool {
         crate::lab::clocks::follows_exec()
     }
 
     /// Returns whether the first start of the system file in this directory has succeeded.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_set_up(dir: &Path) -> bool {
         dir.join(MARKER).exists()
     }
 
     /// Allows the faults that a run injects only into systems that claim to tolerate them.
-    #[doc(hidden)]
     pub fn allow_untolerated_faults(&mut self) {
         self.capabilities.tolerates_corrupt_packets = true;
         self.capabilities.allows_clock_drift = true;
     }
 
     /// Prepares a node that will join the others, but does not start it. The network must have an address for it.
-    #[doc(hidden)]
     pub fn add_node(&mut self, node: NodeId) -> anyhow::Result<()> {
         self.add_slot(node)?;
         self.slot(node)?.has_rejoined.store(true, Ordering::Relaxed);
@@ -49,7 +45,6 @@ impl Cluster {
     }
 
     /// Kills a node and forgets it. Its files stay, and a simulated disk is not written to them.
-    #[doc(hidden)]
     pub fn remove_node(&mut self, node: NodeId) -> anyhow::Result<()> {
         if matches!(self.state(node), NodeState::Up { .. }) {
             self.act(&super::Action::Kill { node })?;
@@ -66,7 +61,6 @@ impl Cluster {
     }
 
     /// Returns why the cluster did not serve at its start, if it did not.
-    #[doc(hidden)]
     #[must_use]
     pub fn start_problem(&self) -> Option<&str> {
         self.start_problem.get().map(String::as_str)
@@ -80,7 +74,6 @@ impl Cluster {
     }
 
     /// Returns why a running node is not ready, if it is not.
-    #[doc(hidden)]
     #[must_use]
     pub fn unready_reason(&self, node: NodeId) -> Option<String> {
         if !self.is_listening(node) {
@@ -90,7 +83,6 @@ impl Cluster {
     }
 
     /// Returns how long a restarted node may take to become ready.
-    #[doc(hidden)]
     #[must_use]
     pub fn ready_timeout(&self, has_faults: bool) -> Duration {
         let impaired = (2 * self.start_time).max(IMPAIRED_START_TIME_MIN);

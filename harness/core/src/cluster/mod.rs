@@ -13,14 +13,14 @@
 mod active_limit;
 mod after_start;
 mod boot;
-pub(crate) mod copy;
+pub mod copy;
 mod crash;
 mod external;
 mod failed_start;
 mod faults;
 mod freeze;
 mod guest;
-pub(crate) mod lifecycle;
+pub mod lifecycle;
 mod log;
 mod log_files;
 mod manual;
@@ -32,7 +32,7 @@ mod roles;
 mod routed;
 pub mod running;
 mod settle;
-pub(crate) mod single;
+pub mod single;
 mod spawner;
 mod stalls;
 mod traffic;
@@ -53,15 +53,14 @@ use crate::lab::{Impairment, Link};
 use crate::node_id::NodeId;
 use crate::system::Unmoved;
 
-pub(crate) use crash::Crash;
-pub(crate) use failed_start::FailedStart;
-pub(crate) use faults::stop::StopPolicy;
+pub use crash::Crash;
+pub use failed_start::FailedStart;
+pub use faults::stop::StopPolicy;
 pub use freeze::Frozen;
-#[doc(hidden)]
 pub use guest::Guest;
-pub(crate) use log::{TIMES_HEADER, TIMES_SUFFIX};
-pub(crate) use proof::until;
-pub(crate) use roles::roles_of;
+pub use log::{TIMES_HEADER, TIMES_SUFFIX};
+pub use proof::until;
+pub use roles::roles_of;
 pub use running::{Clock, Cluster};
 
 /// An operation on a cluster. It counts only once its effect is verified.
@@ -102,14 +101,17 @@ pub enum Action {
         nodes: BTreeSet<NodeId>,
     },
     /// Injects a disk fault, over which the node may exit. Verified by a failed sync or by a probe.
-    SpoilDisk {
+    #[serde(rename = "spoil_disk")]
+    DiskFault {
         /// The target node.
         node: NodeId,
         /// The fault.
-        trouble: DiskFault,
+        #[serde(rename = "trouble")]
+        fault: DiskFault,
     },
     /// Clears a disk fault and restarts the node if it exited. Verified by the restart or by a probe.
-    MendDisk {
+    #[serde(rename = "mend_disk")]
+    ClearDiskFault {
         /// The target node.
         node: NodeId,
     },
@@ -118,7 +120,8 @@ pub enum Action {
         /// The target node.
         node: NodeId,
         /// The kind of corruption.
-        harm: Corruption,
+        #[serde(rename = "harm")]
+        corruption: Corruption,
         /// Selects the file and the offset.
         seed: u64,
     },
@@ -132,23 +135,28 @@ pub enum Action {
         /// The target node.
         node: NodeId,
         /// The fault.
-        wrong: ClockFault,
+        #[serde(rename = "wrong")]
+        fault: ClockFault,
     },
     /// Clears a clock fault. Verified when the node's wall clock is correct and its monotonic clock is
     /// converging.
-    RightClocks {
+    #[serde(rename = "right_clocks")]
+    ResetClocks {
         /// The target node.
         node: NodeId,
     },
     /// Limits a resource. Verified by the node's thread states or rlimits.
-    Strain {
+    #[serde(rename = "strain")]
+    Limit {
         /// The target node.
         node: NodeId,
         /// The resource and its limit.
-        strain: ResourceLimit,
+        #[serde(rename = "strain")]
+        limit: ResourceLimit,
     },
     /// Lifts a resource limit.
-    Relieve {
+    #[serde(rename = "relieve")]
+    ClearLimit {
         /// The target node.
         node: NodeId,
     },
@@ -160,11 +168,13 @@ pub enum Action {
     /// Restores all links. Verified when every probe arrives.
     Heal,
     /// Impairs exactly these links. Verified when probes are delayed, lost or duplicated as requested.
-    Treat {
+    #[serde(rename = "treat")]
+    Impair {
         /// The links.
         links: BTreeSet<Link>,
         /// The impairment.
-        treatment: Impairment,
+        #[serde(rename = "treatment")]
+        impairment: Impairment,
         /// Seeds the decisions about individual packets.
         seed: u64,
     },
@@ -249,7 +259,7 @@ impl NotVerified {
     }
 
     /// Classifies an error by its type.
-    pub(crate) fn from_error(action: &Action, error: &anyhow::Error) -> NotVerified {
+    pub fn from_error(action: &Action, error: &anyhow::Error) -> NotVerified {
         let waits = matches!(error.downcast_ref(), Some(Unmoved::NowhereToGo(_)));
         let unmet = error.is::<Unmet>();
         NotVerified { waits, unmet, ..NotVerified::new(action, format!("{error:#}")) }
@@ -276,7 +286,7 @@ pub enum NodeState {
         /// The exit code or signal.
         how: String,
         /// The last lines of its stderr.
-        last_words: Vec<String>,
+        stderr_tail: Vec<String>,
     },
 }
 
@@ -299,20 +309,20 @@ pub struct ClusterConfig {
 
 impl Action {
     /// Returns the nodes whose processes, disks or clocks it acts on.
-    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+    pub fn nodes(&self) -> Vec<NodeId> {
         match self {
             Action::Kill { node }
             | Action::Start { node }
             | Action::Pause { node }
             | Action::Resume { node }
-            | Action::SpoilDisk { node, .. }
-            | Action::MendDisk { node }
+            | Action::DiskFault { node, .. }
+            | Action::ClearDiskFault { node }
             | Action::Damage { node, .. }
             | Action::StartDamaged { node }
             | Action::SetClocks { node, .. }
-            | Action::RightClocks { node }
-            | Action::Strain { node, .. }
-            | Action::Relieve { node } => vec![*node],
+            | Action::ResetClocks { node }
+            | Action::Limit { node, .. }
+            | Action::ClearLimit { node } => vec![*node],
             Action::LosePower { nodes, .. } | Action::StartAll { nodes } => Vec::from_iter(nodes.clone()),
             _ => Vec::new(),
         }
@@ -328,20 +338,20 @@ impl fmt::Display for Action {
             Action::Resume { node } => write!(f, "resume {node}"),
             Action::LosePower { nodes, loss } => write!(f, "power failure of{}; {loss}", format_nodes(nodes)),
             Action::StartAll { nodes } => write!(f, "start{}", format_nodes(nodes)),
-            Action::SpoilDisk { node, trouble: fault } => write!(f, "disk fault on {node} ({fault})"),
-            Action::MendDisk { node } => write!(f, "clear the disk fault of {node}"),
-            Action::Damage { node, harm: corruption, .. } => write!(f, "damage {node} ({corruption})"),
+            Action::DiskFault { node, fault } => write!(f, "disk fault on {node} ({fault})"),
+            Action::ClearDiskFault { node } => write!(f, "clear the disk fault of {node}"),
+            Action::Damage { node, corruption, .. } => write!(f, "damage {node} ({corruption})"),
             Action::StartDamaged { node } => write!(f, "start {node} with corrupted files"),
-            Action::SetClocks { node, wrong: clock_fault } => write!(f, "clocks {node} {clock_fault}"),
-            Action::RightClocks { node } => write!(f, "reset the clocks of {node}"),
-            Action::Strain { node, strain: limit } => write!(f, "limit {node} {limit}"),
-            Action::Relieve { node } => write!(f, "lift the limit of {node}"),
+            Action::SetClocks { node, fault: clock_fault } => write!(f, "clocks {node} {clock_fault}"),
+            Action::ResetClocks { node } => write!(f, "reset the clocks of {node}"),
+            Action::Limit { node, limit } => write!(f, "limit {node} {limit}"),
+            Action::ClearLimit { node } => write!(f, "lift the limit of {node}"),
             Action::Cut { links } => write!(f, "cut {}", format_links(links)),
             Action::Heal => write!(f, "heal"),
-            Action::Treat { treatment: impairment, .. } if impairment.is_none() => {
+            Action::Impair { impairment, .. } if impairment.is_none() => {
                 write!(f, "clear packet faults")
             }
-            Action::Treat { links, treatment: impairment, .. } => {
+            Action::Impair { links, impairment, .. } => {
                 write!(f, "packets {}: {impairment}", format_links(links))
             }
             Action::Add { node } => write!(f, "add {node}"),

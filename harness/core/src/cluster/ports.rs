@@ -75,7 +75,7 @@ impl PortWait {
 
 impl Cluster {
     /// Returns the roles that inherit the port named `client`, and that did not open it.
-    pub(crate) fn roles_without_client_port(&self) -> Vec<String> {
+    pub fn roles_without_client_port(&self) -> Vec<String> {
         self.closed_ports.locked().roles.clone()
     }
 

@@ -99,11 +99,7 @@ fn state_of(stat: &str) -> Option<char> {
 }
 
 /// Polls `poll` until `is_done` holds or the time is up. Returns the last observation and whether `is_done` held.
-pub(crate) fn until<T>(
-    timeout: Duration,
-    mut poll: impl FnMut() -> T,
-    is_done: impl Fn(&T) -> bool,
-) -> (T, bool) {
+pub fn until<T>(timeout: Duration, mut poll: impl FnMut() -> T, is_done: impl Fn(&T) -> bool) -> (T, bool) {
     let start = Instant::now();
     loop {
         let seen = poll();

@@ -21,7 +21,7 @@ const EXIT_TIME_MAX: Duration = Duration::from_secs(1);
 impl Cluster {
     /// Restarts the nodes that have crashed, or that exited over a fault which has ended. With `is_healed` no fault is
     /// active, so any other node that is down starts too. A start that ends in a crash is no error.
-    pub(crate) fn restart_failed(&self, is_healed: bool) -> anyhow::Result<()> {
+    pub fn restart_failed(&self, is_healed: bool) -> anyhow::Result<()> {
         for (&node, slot) in &self.slots {
             let is_wanted = || match slot.process.state() {
                 _ if slot.is_lost.load(Ordering::Relaxed) => false,
@@ -55,18 +55,18 @@ impl Cluster {
     }
 
     /// Returns whether a node is down after an exit that is no crash, and waits to be restarted.
-    pub(crate) fn has_permitted_exit(&self) -> bool {
+    pub fn has_permitted_exit(&self) -> bool {
         self.slots
             .values()
             .any(|slot| slot.process.has_failed_late() && !slot.is_lost.load(Ordering::Relaxed))
     }
 
     /// Notes that a node does not work yet. It may be shutting down over a fault that allowed that.
-    pub(crate) fn mark_recovering(&self, node: NodeId) {
+    pub fn mark_recovering(&self, node: NodeId) {
         self.slots[&node].process.extend_attribution();
     }
 
-    pub(crate) fn mark_lost(&self, node: NodeId) {
+    pub fn mark_lost(&self, node: NodeId) {
         self.slots[&node].is_lost.store(true, Ordering::Relaxed);
     }
 
@@ -76,19 +76,19 @@ impl Cluster {
         self.mark_lost(node);
     }
 
-    pub(crate) fn lost(&self) -> Vec<NodeId> {
+    pub fn lost(&self) -> Vec<NodeId> {
         let lost = self.slots.iter().filter(|(_, slot)| slot.is_lost.load(Ordering::Relaxed));
         lost.map(|(&node, _)| node).collect()
     }
 
     /// Returns whether a majority of each role is not lost.
-    pub(crate) fn has_quorum(&self) -> bool {
+    pub fn has_quorum(&self) -> bool {
         let lost = |role: &[NodeId]| self.lost().iter().filter(|node| role.contains(node)).count();
         self.roles().iter().all(|role| 2 * lost(&role.nodes) < role.nodes.len())
     }
 
     /// Returns the nodes that must work while no fault is active.
-    pub(crate) fn expected_nodes(&self) -> Vec<NodeId> {
+    pub fn expected_nodes(&self) -> Vec<NodeId> {
         let is_exempt = |node: &NodeId| {
             let slot = &self.slots[node];
             slot.is_lost.load(Ordering::Relaxed)
@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     /// Returns whether the failure of one of its nodes explains why an action that began at `since` has failed.
-    pub(crate) fn excuses(&self, action: &Action, since: Instant) -> bool {
+    pub fn excuses(&self, action: &Action, since: Instant) -> bool {
         let nodes = action.nodes();
         let is_exiting = |&node: &NodeId| {
             let has_ended = self.slot(node).is_ok_and(|it| it.process.wait_for_end(EXIT_TIME_MAX).is_some());
@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     /// Returns whether any node is lost, or has crashed since that time.
-    pub(crate) fn has_any_failed(&self, since: Instant) -> bool {
+    pub fn has_any_failed(&self, since: Instant) -> bool {
         self.slots.keys().any(|&node| self.has_failed(node, since))
     }
 

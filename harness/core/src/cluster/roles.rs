@@ -5,7 +5,7 @@ use crate::node_id::NodeId;
 use crate::system::{Capabilities, NodeRole};
 
 /// Returns the roles of a cluster of these nodes.
-pub(crate) fn roles_of(capabilities: &Capabilities, nodes: &[NodeId]) -> Vec<NodeRole> {
+pub fn roles_of(capabilities: &Capabilities, nodes: &[NodeId]) -> Vec<NodeRole> {
     let mut roles = capabilities.roles.clone();
     if roles.is_empty() {
         roles.push(NodeRole {
@@ -26,26 +26,26 @@ pub(crate) fn roles_of(capabilities: &Capabilities, nodes: &[NodeId]) -> Vec<Nod
 }
 
 impl Cluster {
-    pub(crate) fn roles(&self) -> &[NodeRole] {
+    pub fn roles(&self) -> &[NodeRole] {
         &self.roles
     }
 
     /// Returns the position of a node's role. A spare node has the first.
-    pub(crate) fn role_index(&self, node: NodeId) -> usize {
+    pub fn role_index(&self, node: NodeId) -> usize {
         self.roles.iter().position(|role| role.nodes.contains(&node)).unwrap_or(0)
     }
 
-    pub(crate) fn role_of(&self, node: NodeId) -> &NodeRole {
+    pub fn role_of(&self, node: NodeId) -> &NodeRole {
         &self.roles[self.role_index(node)]
     }
 
     /// Returns the group under which a node's role reports its leader, if the system has one group.
-    pub(crate) fn group_of(&self, node: NodeId) -> u32 {
+    pub fn group_of(&self, node: NodeId) -> u32 {
         u32::try_from(self.role_index(node) + 1).expect("there are few roles")
     }
 
     /// Returns the nodes that clients connect to.
-    pub(crate) fn serving_nodes(&self) -> Vec<NodeId> {
+    pub fn serving_nodes(&self) -> Vec<NodeId> {
         self.nodes().iter().copied().filter(|&node| self.role_of(node).serves_clients).collect()
     }
 }

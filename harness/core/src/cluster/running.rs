@@ -57,11 +57,11 @@ pub struct Cluster {
     pub(super) capabilities: Capabilities,
     pub(super) roles: Vec<NodeRole>,
     pub(super) clock: Clock,
-    pub(crate) speed: Speed,
+    pub speed: Speed,
     pub(super) spawner: Spawner,
     /// The socket of a simulated disk that the caller has mounted over the data directory.
     pub(super) outer_disk: Option<String>,
-    pub(crate) hub: Arc<Hub>,
+    pub hub: Arc<Hub>,
     pub(super) slots: BTreeMap<NodeId, Slot>,
     /// Serializes network changes and their verification.
     pub(super) network: Mutex<()>,
@@ -69,12 +69,12 @@ pub struct Cluster {
     pub(super) damage_target: Mutex<Option<Target>>,
     pub(super) traffic: Mutex<Traffic>,
     /// How long the first start of a node took.
-    pub(crate) start_time: Duration,
+    pub start_time: Duration,
     /// Counts the completed operations, once clients run.
-    pub(crate) completed: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
-    pub(crate) client_pause: OnceLock<Arc<Pause>>,
+    pub completed: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
+    pub client_pause: OnceLock<Arc<Pause>>,
     /// Shows what its start waits for.
-    pub(crate) waits: Waits,
+    pub waits: Waits,
     pub(super) closed_ports: Mutex<ClosedPorts>,
     /// Present if threads are stalled.
     pub(super) stall_budget: Option<Budget>,
@@ -164,7 +164,7 @@ impl Cluster {
     }
 
     /// Like [`start`](Self::start), but at any speed, and stops waiting for an external system when `give_up` returns true.
-    pub(crate) fn start_unless(
+    pub fn start_unless(
         (config, speed): (ClusterConfig, Speed),
         has_stalls: bool,
         lab: Arc<dyn Lab>,
@@ -180,7 +180,6 @@ impl Cluster {
 
     /// Like [`start`](Self::start), for a local cluster. If that `has_run` before, one node that starts is enough.
     /// The nodes that were `added` after its first start do not found a cluster.
-    #[doc(hidden)]
     pub fn start_local(
         config: ClusterConfig,
         lab: Arc<dyn Lab>,
@@ -325,7 +324,7 @@ impl Cluster {
     }
 
     /// Returns the simulated disks.
-    pub(crate) fn disks(&self) -> impl Iterator<Item = &Disk> {
+    pub fn disks(&self) -> impl Iterator<Item = &Disk> {
         self.slots.values().filter_map(|slot| slot.disk.as_ref())
     }
 
@@ -414,7 +413,6 @@ impl Cluster {
     }
 
     /// Returns the address of each node, including spares. The network of a local cluster has more, for future nodes.
-    #[doc(hidden)]
     #[must_use]
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         let mut addresses = self.lab.members();
@@ -436,7 +434,7 @@ impl Cluster {
         self.slots.keys().copied().collect()
     }
 
-    pub(crate) fn config(&self) -> &ClusterConfig {
+    pub fn config(&self) -> &ClusterConfig {
         &self.config
     }
 
@@ -471,17 +469,14 @@ impl Cluster {
     }
 
     /// Returns a function that gives the state of a node, for threads that cannot borrow the cluster.
-    pub(crate) fn state_watcher(&self) -> impl Fn(NodeId) -> NodeState + Send + Sync + use<> {
+    pub fn state_watcher(&self) -> impl Fn(NodeId) -> NodeState + Send + Sync + use<> {
         let processes =
             BTreeMap::from_iter(self.slots.iter().map(|(node, slot)| (*node, Arc::clone(&slot.process))));
         move |node| processes.get(&node).map_or(NodeState::Down, |process| process.state())
     }
 
     /// Returns a function that writes lines to a log beside those of the nodes, and a data directory beside that.
-    pub(crate) fn side_log(
-        &self,
-        name: &str,
-    ) -> anyhow::Result<(impl Fn(&str) + Send + Sync + use<>, PathBuf)> {
+    pub fn side_log(&self, name: &str) -> anyhow::Result<(impl Fn(&str) + Send + Sync + use<>, PathBuf)> {
         let dir = std::path::absolute(self.config.dir.join(name))?;
         let log = std::fs::create_dir_all(dir.join("data"))
             .and_then(|()| NodeLog::open(&dir.join("log"), Arc::clone(&self.clock)));
@@ -491,7 +486,7 @@ impl Cluster {
     }
 
     /// Returns whether a node passes its readiness probe, if it has one.
-    pub(crate) fn is_ready(&self, node: NodeId) -> bool {
+    pub fn is_ready(&self, node: NodeId) -> bool {
         let output = || self.slots[&node].process.output();
         self.lifecycle().probe_ready(node, &output).is_ok()
     }
@@ -526,34 +521,34 @@ impl Cluster {
         self.crashes().into_iter().filter(counts).map(|crash| (crash.node, crash.cause)).collect()
     }
 
-    pub(crate) fn crashes(&self) -> Vec<Crash> {
+    pub fn crashes(&self) -> Vec<Crash> {
         self.slots.values().flat_map(|slot| slot.process.crashes()).collect()
     }
 
     /// Returns what a node has printed since its last start.
-    pub(crate) fn output(&self, node: NodeId) -> String {
+    pub fn output(&self, node: NodeId) -> String {
         self.slot(node).map(|slot| slot.process.output()).unwrap_or_default()
     }
 
     /// Returns the time since any node was last started.
-    pub(crate) fn since_last_start(&self) -> Duration {
+    pub fn since_last_start(&self) -> Duration {
         let last = |slot: &Slot| slot.start_times.locked().last().copied();
         let last_ns = self.slots.values().filter_map(last).max();
         Duration::from_nanos(last_ns.map_or(0, |last_ns| (self.clock)().saturating_sub(last_ns)))
     }
 
     /// Returns how long each thread of the nodes has run, and has waited for a processor.
-    pub(crate) fn cpu_times(&self) -> BTreeMap<PathBuf, [Duration; 2]> {
+    pub fn cpu_times(&self) -> BTreeMap<PathBuf, [Duration; 2]> {
         super::proof::cpu_times(self.slots.values().flat_map(|slot| slot.process.pids()))
     }
 
     /// Returns the times of [`Self::cpu_times`] for one node.
-    pub(crate) fn cpu_times_of(&self, node: NodeId) -> BTreeMap<PathBuf, [Duration; 2]> {
+    pub fn cpu_times_of(&self, node: NodeId) -> BTreeMap<PathBuf, [Duration; 2]> {
         super::proof::cpu_times(self.slots[&node].process.pids())
     }
 
     /// Returns whether a running node accepts connections.
-    pub(crate) fn is_listening(&self, node: NodeId) -> bool {
+    pub fn is_listening(&self, node: NodeId) -> bool {
         self.lifecycle().is_listening(self, node)
     }
 
@@ -576,7 +571,7 @@ impl Cluster {
     }
 
     /// Probes one node.
-    pub(crate) fn view(&self, node: NodeId, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
+    pub fn view(&self, node: NodeId, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
         let view = self.system.view(address, timeout)?;
         self.hub.probed(node, view.data().any(|group| group.leads));
         Some(view)

@@ -32,11 +32,7 @@ impl Cluster {
 
     /// Waits until the nodes of a starting cluster have settled, and starts those again that exit meanwhile. It fails if
     /// one still exits after the start timeout. Call it just before the clients start.
-    pub(crate) fn await_settled(
-        &self,
-        system: &ExternalSystem,
-        give_up: &dyn Fn() -> bool,
-    ) -> anyhow::Result<()> {
+    pub fn await_settled(&self, system: &ExternalSystem, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
         let mut nodes = self.nodes().to_vec();
         nodes.retain(|node| self.slots[node].is_settling.load(Ordering::Relaxed));
         let wait = self.waits.begin("the nodes to stay up");

@@ -17,18 +17,18 @@ use crate::node_id::NodeId;
 use crate::system::System;
 use crate::threads::Lock;
 
-pub(crate) const NODE: NodeId = NodeId(1);
+pub const NODE: NodeId = NodeId(1);
 
 /// A cluster of one node, which is killed when this is dropped.
-pub(crate) struct SingleNode {
-    pub(crate) cluster: Cluster,
+pub struct SingleNode {
+    pub cluster: Cluster,
     stdout: Mutex<Option<mpsc::Receiver<String>>>,
 }
 
 impl SingleNode {
     /// Prepares the node in `dir` with an empty log. The first call for a directory writes the system's files and
     /// runs its init steps.
-    pub(crate) fn prepare(
+    pub fn prepare(
         dir: &std::path::Path,
         lab: Arc<dyn Lab>,
         system: Arc<dyn System>,
@@ -49,31 +49,31 @@ impl SingleNode {
     }
 
     /// Names the simulated disk that is mounted over the data directory.
-    pub(crate) fn use_disk(&mut self, disk: &Disk) {
+    pub fn use_disk(&mut self, disk: &Disk) {
         self.cluster.outer_disk = Some(disk.socket().to_owned());
     }
 
     /// Starts the node for the first time, and runs the system's setup steps.
-    pub(crate) fn boot(&self, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+    pub fn boot(&self, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
         self.set_bootstrap(true)?;
         self.cluster.lifecycle().boot(&self.cluster, give_up)
     }
 
     /// Starts the node without waiting. With `bootstrap` it gets the command of a first start.
-    pub(crate) fn spawn(&self, bootstrap: bool) -> anyhow::Result<()> {
+    pub fn spawn(&self, bootstrap: bool) -> anyhow::Result<()> {
         self.set_bootstrap(bootstrap)?;
         *self.stdout.locked() = Some(self.cluster.spawn_node(NODE, false)?.1);
         Ok(())
     }
 
     /// Returns whether a first start has a command of its own.
-    pub(crate) fn has_bootstrap_command(&self) -> bool {
+    pub fn has_bootstrap_command(&self) -> bool {
         let commands = |bootstrap| self.cluster.lifecycle().processes(&self.cluster, NODE, bootstrap).ok();
         format!("{:?}", commands(true)) != format!("{:?}", commands(false))
     }
 
     /// Waits for the ready line of a node that prints one. Clients of other nodes have to retry.
-    pub(crate) fn await_ready_line(&self) -> anyhow::Result<()> {
+    pub fn await_ready_line(&self) -> anyhow::Result<()> {
         let lifecycle = self.cluster.lifecycle();
         let Some(stdout) = self.stdout.locked().take().filter(|_| lifecycle.prints_ready_line()) else {
             return Ok(());
@@ -84,17 +84,17 @@ impl SingleNode {
     }
 
     /// Runs the readiness probe once.
-    pub(crate) fn check_ready(&self) -> anyhow::Result<()> {
+    pub fn check_ready(&self) -> anyhow::Result<()> {
         self.cluster.lifecycle().probe_ready(NODE, &|| self.output())
     }
 
     /// Returns what the node has printed.
-    pub(crate) fn output(&self) -> String {
+    pub fn output(&self) -> String {
         self.cluster.output(NODE)
     }
 
     /// Kills the node if it runs, and waits until it has released its files.
-    pub(crate) fn kill(&self) -> anyhow::Result<()> {
+    pub fn kill(&self) -> anyhow::Result<()> {
         let process = &self.cluster.slot(NODE)?.process;
         let has_ended = process.end(Signal::SIGKILL, KILL_TIME_MAX).is_some();
         ensure!(has_ended || process.pids().is_empty(), "the server survived SIGKILL for {KILL_TIME_MAX:?}");

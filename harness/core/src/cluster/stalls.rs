@@ -10,24 +10,24 @@ use crate::node_id::NodeId;
 use crate::system::external::NodeProcess;
 
 impl Cluster {
-    pub(crate) fn stall_budget(&self) -> Option<&Budget> {
+    pub fn stall_budget(&self) -> Option<&Budget> {
         self.stall_budget.as_ref()
     }
 
     /// Suspends the stalls, so that they cannot be mistaken for a failure of the nodes.
-    pub(crate) fn calm(&self) -> Option<Calm<'_>> {
+    pub fn calm(&self) -> Option<Calm<'_>> {
         self.stall_budget().map(Budget::calm)
     }
 
     /// Returns a node's tracer, which is that of its clocks if it has any.
-    pub(crate) fn tracer(&self, node: NodeId) -> Arc<Tracer> {
+    pub fn tracer(&self, node: NodeId) -> Arc<Tracer> {
         let slot = &self.slots[&node];
         let of_clocks = || slot.clocks.as_ref().map(|clocks| clocks.tracer()).unwrap_or_default();
         Arc::clone(slot.process.tracer.get_or_init(of_clocks))
     }
 
     /// Returns a node's processes, without those of the steps that the harness runs in its network.
-    pub(crate) fn own_pids(&self, node: NodeId) -> BTreeSet<i32> {
+    pub fn own_pids(&self, node: NodeId) -> BTreeSet<i32> {
         self.slots[&node].process.own_pids()
     }
 
@@ -42,7 +42,7 @@ impl Cluster {
             | Action::LosePower { .. }
             | Action::Cut { .. }
             | Action::Heal
-            | Action::Treat { .. } => None,
+            | Action::Impair { .. } => None,
             _ => self.calm(),
         }
     }

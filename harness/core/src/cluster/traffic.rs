@@ -14,7 +14,7 @@ use crate::threads::Lock;
 
 /// The connections that have been seen, each from the node that connects to the one that listens.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Traffic(BTreeSet<Link>);
+pub struct Traffic(BTreeSet<Link>);
 
 /// The TCP sockets of one node.
 #[derive(Debug, Default, PartialEq)]
@@ -26,18 +26,18 @@ struct Sockets {
 
 impl Traffic {
     /// Returns whether any connection between nodes was seen. If not, they may talk in another way, such as UDP.
-    pub(crate) fn is_known(&self) -> bool {
+    pub fn is_known(&self) -> bool {
         !self.0.is_empty()
     }
 
     /// Returns whether a node of one set has a connection with a node of the other, whichever opened it.
-    pub(crate) fn connects(&self, some: &[NodeId], others: &[NodeId]) -> bool {
+    pub fn connects(&self, some: &[NodeId], others: &[NodeId]) -> bool {
         let joins = |from, to| some.contains(from) && others.contains(to);
         self.0.iter().any(|link| joins(&link.from, &link.to) || joins(&link.to, &link.from))
     }
 
     /// Returns whether a node outside of a set connects to one in it.
-    pub(crate) fn serves_others(&self, nodes: &[NodeId]) -> bool {
+    pub fn serves_others(&self, nodes: &[NodeId]) -> bool {
         self.0.iter().any(|link| nodes.contains(&link.to) && !nodes.contains(&link.from))
     }
 
@@ -56,7 +56,7 @@ impl Traffic {
 
 impl Cluster {
     /// Adds the present connections to [`Cluster::traffic`]. Only a system with several roles needs to know them.
-    pub(crate) fn observe_traffic(&self) {
+    pub fn observe_traffic(&self) {
         if self.roles.len() < 2 {
             return;
         }
@@ -71,7 +71,7 @@ impl Cluster {
         self.traffic.locked().add(&sockets);
     }
 
-    pub(crate) fn traffic(&self) -> Traffic {
+    pub fn traffic(&self) -> Traffic {
         self.traffic.locked().clone()
     }
 }

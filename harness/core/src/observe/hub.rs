@@ -30,7 +30,7 @@ const WARM_UP_NS: u64 = 3_000_000_000;
 const LINES_PER_SECOND_MAX: u64 = 5_000;
 
 /// The events of one cluster.
-pub(crate) struct Hub {
+pub struct Hub {
     clock: Arc<dyn Fn() -> u64 + Send + Sync>,
     state: Mutex<State>,
     released: Condvar,
@@ -38,22 +38,22 @@ pub(crate) struct Hub {
 }
 
 /// Sees each call on both sides, before any trap does.
-pub(crate) type Listener = Box<dyn Fn(NodeId, Side, &FileCall) + Send + Sync>;
+pub type Listener = Box<dyn Fn(NodeId, Side, &FileCall) + Send + Sync>;
 
 /// An event that fired a trap.
 #[derive(Debug, Clone)]
-pub(crate) struct Hit {
-    pub(crate) node: NodeId,
+pub struct Hit {
+    pub node: NodeId,
     /// Its kind and masked text.
-    pub(crate) pattern: Pattern,
-    pub(crate) is_starting: bool,
-    pub(crate) leads: Option<bool>,
-    pub(crate) at_ns: u64,
+    pub pattern: Pattern,
+    pub is_starting: bool,
+    pub leads: Option<bool>,
+    pub at_ns: u64,
 }
 
 /// How far a node's start has got.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub enum Phase {
     #[default]
     Ready,
     Starting,
@@ -63,7 +63,7 @@ pub(crate) enum Phase {
 
 /// What becomes of a call that was held before it took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Release {
+pub enum Release {
     Proceed,
     Fail(Errno),
     /// The caller has been killed.
@@ -71,7 +71,7 @@ pub(crate) enum Release {
 }
 
 /// Waits for an event. Dropping it releases the calls that it holds.
-pub(crate) struct Trap {
+pub struct Trap {
     hub: Arc<Hub>,
     id: u64,
 }
@@ -125,16 +125,16 @@ struct Hold {
 
 impl Hub {
     /// The phase of the first start of a cluster, and that of a node's later starts.
-    pub(crate) const BOOT: &str = "boot";
-    pub(crate) const START_UP: &str = "start-up";
+    pub const BOOT: &str = "boot";
+    pub const START_UP: &str = "start-up";
 
-    pub(crate) fn new(clock: Arc<dyn Fn() -> u64 + Send + Sync>) -> Arc<Hub> {
+    pub fn new(clock: Arc<dyn Fn() -> u64 + Send + Sync>) -> Arc<Hub> {
         let state = State { situation: Hub::BOOT.to_owned(), ..State::default() };
         Arc::new(Hub { clock, state: Mutex::new(state), released: Condvar::new(), listener: OnceLock::new() })
     }
 
     /// Reports an event that is not a call or a log line.
-    pub(crate) fn event(&self, node: NodeId, kind: Kind, text: &str) {
+    pub fn event(&self, node: NodeId, kind: Kind, text: &str) {
         let mut state = self.state.locked();
         if kind == Kind::Ack {
             state.nodes.entry(node).or_default().warming_until_ns = 0;
@@ -142,12 +142,12 @@ impl Hub {
         state.observe((self.clock)(), node, kind, &[text, text]);
     }
 
-    pub(crate) fn started(&self, node: NodeId) {
+    pub fn started(&self, node: NodeId) {
         self.state.locked().nodes.entry(node).or_default().is_running = true;
         self.event(node, Kind::Start, "");
     }
 
-    pub(crate) fn exited(&self, node: NodeId) {
+    pub fn exited(&self, node: NodeId) {
         let mut state = self.state.locked();
         state.journal.add_exit((self.clock)(), node);
         let node_state = state.nodes.entry(node).or_default();
@@ -155,21 +155,21 @@ impl Hub {
             Node { phase: node_state.phase, leads: node_state.leads.map(|_| false), ..Node::default() };
     }
 
-    pub(crate) fn set_phase(&self, node: NodeId, phase: Phase) {
+    pub fn set_phase(&self, node: NodeId, phase: Phase) {
         self.state.locked().nodes.entry(node).or_default().phase = phase;
     }
 
     /// Lets a node count as starting until it answers a probe or a write. Many servers listen before they recover.
-    pub(crate) fn await_answer(&self, node: NodeId) {
+    pub fn await_answer(&self, node: NodeId) {
         self.state.locked().nodes.entry(node).or_default().warming_until_ns = (self.clock)() + WARM_UP_NS;
     }
 
-    pub(crate) fn is_starting(&self, node: NodeId) -> bool {
+    pub fn is_starting(&self, node: NodeId) -> bool {
         self.state.locked().nodes.get(&node).is_some_and(|node| node.is_starting((self.clock)()))
     }
 
     /// Reports the answer of a leader probe.
-    pub(crate) fn probed(&self, node: NodeId, leads: bool) {
+    pub fn probed(&self, node: NodeId, leads: bool) {
         let before = {
             let mut state = self.state.locked();
             let node_state = state.nodes.entry(node).or_default();
@@ -181,7 +181,7 @@ impl Hub {
         }
     }
 
-    pub(crate) fn log(&self, node: NodeId, line: &str) {
+    pub fn log(&self, node: NodeId, line: &str) {
         let second = (self.clock)() / 1_000_000_000;
         {
             let mut state = self.state.locked();
@@ -197,24 +197,18 @@ impl Hub {
     }
 
     /// Reports that one of the system's own assertions has held.
-    pub(crate) fn reached(&self, assertion: String) {
+    pub fn reached(&self, assertion: String) {
         let mut state = self.state.locked();
         let is_known = state.earlier.assertions.contains(&assertion);
         state.novelty += u64::from(state.own.assertions.insert(assertion) && !is_known);
     }
 
-    pub(crate) fn listen(&self, listener: Listener) {
+    pub fn listen(&self, listener: Listener) {
         let _ = self.listener.set(listener);
     }
 
     /// Reports a call, and blocks while a trap holds it.
-    pub(crate) fn call(
-        &self,
-        node: NodeId,
-        side: Side,
-        call: &FileCall,
-        is_killed: &dyn Fn() -> bool,
-    ) -> Release {
+    pub fn call(&self, node: NodeId, side: Side, call: &FileCall, is_killed: &dyn Fn() -> bool) -> Release {
         self.listener.get().inspect(|listener| listener(node, side, call));
         let (kind, from) = (Kind::Call(side, call.kind), call.from.as_ref().unwrap_or(&call.path));
         let mut state = self.state.locked();
@@ -245,7 +239,7 @@ impl Hub {
     }
 
     /// Arms a trap, which fires on the first event that `filter` accepts.
-    pub(crate) fn arm(self: &Arc<Self>, filter: impl FnMut(&Seen<'_>) -> bool + Send + 'static) -> Trap {
+    pub fn arm(self: &Arc<Self>, filter: impl FnMut(&Seen<'_>) -> bool + Send + 'static) -> Trap {
         let mut state = self.state.locked();
         let id = state.new_id();
         state.traps.insert(id, Armed { filter: Box::new(filter), gathers: false, hits: Vec::new() });
@@ -253,7 +247,7 @@ impl Hub {
     }
 
     /// Returns the call at which a node is held.
-    pub(crate) fn held(&self, node: NodeId) -> Option<(Side, CallKind)> {
+    pub fn held(&self, node: NodeId) -> Option<(Side, CallKind)> {
         self.state.locked().holds.values().find_map(|hold| match hold.kind {
             Kind::Call(side, call) if hold.node == node && hold.release.is_none() => Some((side, call)),
             _ => None,
@@ -261,33 +255,33 @@ impl Hub {
     }
 
     /// Releases the calls of a node, and returns whether any was held.
-    pub(crate) fn release(&self, node: NodeId, release: Release) -> bool {
+    pub fn release(&self, node: NodeId, release: Release) -> bool {
         self.release_where(|hold| hold.node == node, release)
     }
 
     /// Returns whether the start of a node should return at once, because a fault is due during a start.
-    pub(crate) fn interrupts_start(&self, node: NodeId) -> bool {
+    pub fn interrupts_start(&self, node: NodeId) -> bool {
         let is_starting =
             self.state.locked().nodes.get(&node).is_some_and(|node| node.phase == Phase::Starting);
         is_starting && self.is_start_struck()
     }
 
     /// Returns whether a trap has fired on a node that is starting.
-    pub(crate) fn is_start_struck(&self) -> bool {
+    pub fn is_start_struck(&self) -> bool {
         self.state.locked().traps.values().flat_map(|trap| &trap.hits).any(|hit| hit.is_starting)
     }
 
     /// Names the phase to which later events are attributed.
-    pub(crate) fn set_situation(&self, situation: &str) {
+    pub fn set_situation(&self, situation: &str) {
         situation.clone_into(&mut self.state.locked().situation);
     }
 
-    pub(crate) fn remember(&self, earlier: Memory) {
+    pub fn remember(&self, earlier: Memory) {
         self.state.locked().earlier = earlier;
     }
 
     /// Returns the memory of this run together with that of earlier ones.
-    pub(crate) fn memory(&self) -> Memory {
+    pub fn memory(&self) -> Memory {
         let (mut node_state, own) = {
             let state = self.state.locked();
             (state.earlier.clone(), state.own.clone())
@@ -297,31 +291,31 @@ impl Hub {
     }
 
     /// Reads or changes the memory of this run.
-    pub(crate) fn with_own<T>(&self, work: impl FnOnce(&mut Memory) -> T) -> T {
+    pub fn with_own<T>(&self, work: impl FnOnce(&mut Memory) -> T) -> T {
         work(&mut self.state.locked().own)
     }
 
     /// Counts a fault that hit a class.
-    pub(crate) fn struck(&self, class: &str, label: String) {
+    pub fn struck(&self, class: &str, label: String) {
         self.with_own(|own| own.class_mut(class).map(|class| *class.struck.entry(label).or_default() += 1));
     }
 
     /// Returns the number of classes, pairs of calls and assertions that were new when they were seen.
-    pub(crate) fn novelty(&self) -> u64 {
+    pub fn novelty(&self) -> u64 {
         self.state.locked().novelty
     }
 
     /// Returns the nodes that have changed a file on their simulated disks while they served.
-    pub(crate) fn writers(&self) -> BTreeSet<NodeId> {
+    pub fn writers(&self) -> BTreeSet<NodeId> {
         self.state.locked().writers.clone()
     }
 
     /// Forgets the writes of the cluster's first start.
-    pub(crate) fn forget_writers(&self) {
+    pub fn forget_writers(&self) {
         self.state.locked().writers.clear();
     }
 
-    pub(crate) fn take_journal(&self) -> Vec<u8> {
+    pub fn take_journal(&self) -> Vec<u8> {
         std::mem::take(&mut self.state.locked().journal.bytes)
     }
 
@@ -401,19 +395,19 @@ impl State {
 
 impl Hit {
     /// Returns the start of its labels in [`Class::struck`], such as `start-up before`.
-    pub(crate) fn moment(kind: Kind, is_starting: bool) -> String {
+    pub fn moment(kind: Kind, is_starting: bool) -> String {
         format!("{}{}", if is_starting { "start-up " } else { "" }, kind.preposition())
     }
 }
 
 impl Trap {
     /// Returns the events that fired it, in order.
-    pub(crate) fn hits(&self) -> Vec<Hit> {
+    pub fn hits(&self) -> Vec<Hit> {
         self.hub.state.locked().traps[&self.id].hits.clone()
     }
 
     /// Lets the other nodes run into the same class of event, and holds their calls too.
-    pub(crate) fn gather(&self, pattern: Pattern) {
+    pub fn gather(&self, pattern: Pattern) {
         let mut state = self.hub.state.locked();
         let trap = state.traps.get_mut(&self.id).expect("a trap is armed until it is dropped");
         trap.filter = Box::new(move |seen| seen.kind == pattern.kind && seen.texts[1] == pattern.text);

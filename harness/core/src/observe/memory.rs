@@ -21,60 +21,60 @@ const ASSERTIONS_MAX: usize = 4_096;
 /// The memory of one system.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Memory {
+pub struct Memory {
     /// The classes of events other than log lines.
-    pub(crate) events: BTreeMap<String, Class>,
-    pub(crate) templates: BTreeMap<String, Class>,
+    pub events: BTreeMap<String, Class>,
+    pub templates: BTreeMap<String, Class>,
     /// A hash of each pair of classes that a node has called one after the other.
-    pub(crate) call_pairs: BTreeSet<u32>,
+    pub call_pairs: BTreeSet<u32>,
     /// Chains of faults that earlier releases varied. They are kept for those, and not used.
     sequences: BTreeMap<String, u64>,
     /// The latest failover time under each hash of the settings.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) failovers_ms: BTreeMap<String, u64>,
+    pub failovers_ms: BTreeMap<String, u64>,
     /// The system's own assertions that have held.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) assertions: BTreeSet<String>,
+    pub assertions: BTreeSet<String>,
 }
 
 /// The counts of one class of events.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Class {
+pub struct Class {
     /// Its events by phase, which is mostly the name of an episode.
-    pub(crate) seen: BTreeMap<String, u64>,
+    pub seen: BTreeMap<String, u64>,
     /// The faults that it triggered, by moment and kind: `before power`.
-    pub(crate) struck: BTreeMap<String, u64>,
+    pub struck: BTreeMap<String, u64>,
     /// The episodes that waited for it in vain.
-    pub(crate) missed: u64,
+    pub missed: u64,
 }
 
 /// A memory file.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memories {
     version: u32,
-    pub(crate) systems: BTreeMap<String, Memory>,
+    pub systems: BTreeMap<String, Memory>,
 }
 
 impl Class {
-    pub(crate) fn times_seen(&self) -> u64 {
+    pub fn times_seen(&self) -> u64 {
         self.seen.values().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
     /// Counts the strikes whose label starts with `prefix`.
-    pub(crate) fn times_struck(&self, prefix: &str) -> u64 {
+    pub fn times_struck(&self, prefix: &str) -> u64 {
         let counts = self.struck.iter().filter(|(label, _)| label.starts_with(prefix));
         counts.fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 }
 
 impl Memory {
-    pub(crate) fn class(&self, name: &str) -> Option<&Class> {
+    pub fn class(&self, name: &str) -> Option<&Class> {
         if is_template(name) { &self.templates } else { &self.events }.get(name)
     }
 
     /// Returns a class, and adds it if there is room.
-    pub(crate) fn class_mut(&mut self, name: &str) -> Option<&mut Class> {
+    pub fn class_mut(&mut self, name: &str) -> Option<&mut Class> {
         let classes = if is_template(name) { &mut self.templates } else { &mut self.events };
         if classes.len() < CLASSES_MAX && !classes.contains_key(name) {
             classes.insert(name.to_owned(), Class::default());
@@ -88,7 +88,7 @@ impl Memory {
     }
 
     /// Adds the counts of other runs.
-    pub(crate) fn add(&mut self, other: &Memory) {
+    pub fn add(&mut self, other: &Memory) {
         self.combine(other, u64::saturating_add);
     }
 

@@ -15,6 +15,6 @@ mod journal;
 pub mod memory;
 mod pattern;
 
-pub(crate) use hub::{Hit, Hub, Phase, Release, Trap};
+pub use hub::{Hit, Hub, Phase, Release, Trap};
 pub use pattern::is_glob_match;
-pub(crate) use pattern::{Kind, Pattern, Seen};
+pub use pattern::{Kind, Pattern, Seen};

@@ -7,7 +7,7 @@ use crate::node_id::NodeId;
 
 /// A kind of event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// A file-system call. Its text is the path.
     Call(Side, CallKind),
     /// A line of output.
@@ -26,20 +26,20 @@ pub(crate) enum Kind {
 
 /// Selects the events of a kind whose text matches, either as it is or masked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Pattern {
-    pub(crate) kind: Kind,
+pub struct Pattern {
+    pub kind: Kind,
     /// Empty for any text. A `*` stands for any characters.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 impl Kind {
-    pub(crate) fn all() -> impl Iterator<Item = Kind> {
+    pub fn all() -> impl Iterator<Item = Kind> {
         let calls = CallKind::ALL.into_iter().flat_map(|call| Side::BOTH.map(|side| Kind::Call(side, call)));
         calls.chain([Kind::Log, Kind::Connect, Kind::Disconnect, Kind::Start, Kind::Leader, Kind::Ack])
     }
 
     /// Returns the word that precedes the kind in a trigger.
-    pub(crate) fn preposition(self) -> &'static str {
+    pub fn preposition(self) -> &'static str {
         match self {
             Kind::Call(Side::Before, _) => "before",
             Kind::Call(Side::After, _) => "after",
@@ -47,7 +47,7 @@ impl Kind {
         }
     }
 
-    pub(crate) fn has_text(self) -> bool {
+    pub fn has_text(self) -> bool {
         !matches!(self, Kind::Start | Kind::Leader | Kind::Ack)
     }
 }
@@ -69,19 +69,19 @@ impl fmt::Display for Kind {
 
 impl Pattern {
     /// Returns the patterns of a class: two for a call, and otherwise one.
-    pub(crate) fn of_class(class: &str) -> Vec<Pattern> {
+    pub fn of_class(class: &str) -> Vec<Pattern> {
         let (name, text) = class.split_once(' ').unwrap_or((class, ""));
         let kinds = Kind::all().filter(|kind| kind.to_string() == name);
         kinds.map(|kind| Pattern { kind, text: text.to_owned() }).collect()
     }
 
     /// Returns the class, if the text is a masked one.
-    pub(crate) fn class(&self) -> String {
+    pub fn class(&self) -> String {
         format!("{} {}", self.kind, self.text).trim_end().to_owned()
     }
 
     /// A log line needs only to contain the text. A path may also match by its last name.
-    pub(crate) fn matches(&self, text: &str) -> bool {
+    pub fn matches(&self, text: &str) -> bool {
         let name = text.trim_end_matches('/').rfind('/').map_or(text, |at| &text[at + 1..]);
         match self.kind {
             _ if self.text.is_empty() => true,
@@ -112,16 +112,16 @@ fn contains_in_order<'a>(text: &str, mut pieces: impl Iterator<Item = &'a str>) 
 }
 
 /// An event, as a trap sees it.
-pub(crate) struct Seen<'a> {
-    pub(crate) node: NodeId,
-    pub(crate) kind: Kind,
-    pub(crate) class: &'a str,
+pub struct Seen<'a> {
+    pub node: NodeId,
+    pub kind: Kind,
+    pub class: &'a str,
     /// The text as it is and masked. A rename adds the same for its old path.
-    pub(crate) texts: &'a [&'a str],
+    pub texts: &'a [&'a str],
     /// Whether the node is between a restart and being ready.
-    pub(crate) is_starting: bool,
+    pub is_starting: bool,
     /// Whether the node led when it was last probed.
-    pub(crate) leads: Option<bool>,
+    pub leads: Option<bool>,
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ impl Op {
     /// Returns the operation for a key-value call. The value of a `cas` is `[expected, new]`. A transaction
     /// that is more than reads and appends of integers has no JSON form, and its value is null.
     #[must_use]
-    pub(crate) fn of_call(key: &str, call: Call) -> Op {
+    pub fn of_call(key: &str, call: Call) -> Op {
         let micro_op = |op: &TxnOp<ordeal_history::Value, ordeal_history::Value>| match op {
             TxnOp::Get(name) => Some(json!(["r", format!("{key}{name}"), null])),
             TxnOp::Append(name, element) => {
@@ -33,7 +33,6 @@ impl Op {
     }
 
     /// Returns the key-value call that the operation was made from.
-    #[doc(hidden)]
     #[must_use]
     pub fn call(&self) -> Option<&Call> {
         self.call.as_ref()
@@ -52,7 +51,7 @@ impl From<Outcome> for Completion {
 
 impl Completion {
     /// Returns the outcome of a key-value call.
-    pub(crate) fn outcome(&self) -> Outcome {
+    pub fn outcome(&self) -> Outcome {
         match self.clone() {
             Completion::Answered(answer, claim) => Outcome::Ok(answer, claim),
             Completion::Failed(reason) => Outcome::Failed(reason),
@@ -62,7 +61,7 @@ impl Completion {
     }
 }
 
-pub(crate) fn is_read(call: &Call) -> bool {
+pub fn is_read(call: &Call) -> bool {
     match call {
         Call::Read => true,
         Call::Txn(txn) => txn.then.iter().all(|op| matches!(op, TxnOp::Get(_))),
@@ -71,7 +70,7 @@ pub(crate) fn is_read(call: &Call) -> bool {
 }
 
 /// Whether a conditional write found that its condition does not hold.
-pub(crate) fn is_mismatch(answer: &Answer) -> bool {
+pub fn is_mismatch(answer: &Answer) -> bool {
     match answer {
         Answer::CasFailed(_) | Answer::CasFailedAbsent => true,
         Answer::Txn(result) => !result.succeeded,

@@ -19,7 +19,6 @@ pub struct Keys<'a>(pub &'a mut dyn FnMut(&str, &Call) -> anyhow::Result<Answer>
 
 impl Op {
     /// Performs the operation on plain keys, if its workload knows how.
-    #[doc(hidden)]
     pub fn emulate(&self, mut keys: Keys<'_>) -> anyhow::Result<Value> {
         match self.origin {
             Some((_, Some(emulation))) => emulation(self, &mut keys),
@@ -30,7 +29,7 @@ impl Op {
 
 impl Keys<'_> {
     /// Reads a key. Nothing has been written if that fails, so every error is definite.
-    pub(crate) fn read(&mut self, key: &str) -> anyhow::Result<Option<ordeal_history::Value>> {
+    pub fn read(&mut self, key: &str) -> anyhow::Result<Option<ordeal_history::Value>> {
         match (self.0)(key, &Call::Read) {
             Ok(Answer::Value(value)) => Ok(value),
             Ok(_) => unsupported(),
@@ -39,13 +38,13 @@ impl Keys<'_> {
     }
 
     /// Reads a state that [`Keys::update`] wrote.
-    pub(crate) fn state<S: DeserializeOwned + Default>(&mut self, key: &str) -> anyhow::Result<S> {
+    pub fn state<S: DeserializeOwned + Default>(&mut self, key: &str) -> anyhow::Result<S> {
         parse(self.read(key)?.as_deref())
     }
 
     /// Replaces the JSON state of a key by compare-and-set. `change` returns the operation's result, and
     /// whether the state must be written.
-    pub(crate) fn update<S: Serialize + DeserializeOwned + Default>(
+    pub fn update<S: Serialize + DeserializeOwned + Default>(
         &mut self,
         key: &str,
         change: impl Fn(&mut S) -> (Value, bool),

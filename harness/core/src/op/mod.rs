@@ -4,12 +4,12 @@
 //! [`Call`] also keeps that typed form (`call`), which is what the key-value history stores. A `shape` says
 //! which results an operation can have, and `emulation` performs it on plain keys.
 
-pub(crate) mod call;
-pub(crate) mod emulation;
-pub(crate) mod probe;
-pub(crate) mod reject;
+pub mod call;
+pub mod emulation;
+pub mod probe;
+pub mod reject;
 mod shape;
-pub(crate) mod watch;
+pub mod watch;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,9 +17,9 @@ use std::time::Instant;
 use ordeal_history::{Answer, Call, Claim};
 pub use serde_json::{Value, json};
 
-pub(crate) use emulation::{Emulation, Keys};
-pub(crate) use reject::{reject, unsupported};
-pub(crate) use shape::{DEPTH_MAX, Shape, is_storable};
+pub use emulation::{Emulation, Keys};
+pub use reject::{reject, unsupported};
+pub use shape::{DEPTH_MAX, Shape, is_storable};
 
 use crate::node_id::NodeId;
 
@@ -33,9 +33,9 @@ pub struct Op {
     /// The argument, or null.
     pub value: Value,
     call: Option<Call>,
-    pub(crate) result: Shape,
+    pub result: Shape,
     /// The workload that generated it, and that workload's way to perform it on plain keys.
-    pub(crate) origin: Option<(Arc<str>, Option<Emulation>)>,
+    pub origin: Option<(Arc<str>, Option<Emulation>)>,
 }
 
 /// The end of an operation.
@@ -49,7 +49,6 @@ pub enum Completion {
     /// It may have taken effect, or may do so later. Any timeout is unknown.
     Unknown(String),
     /// A key-value operation took effect.
-    #[doc(hidden)]
     Answered(Answer, Claim),
 }
 
@@ -64,13 +63,11 @@ pub trait Client: Send {
     }
 
     /// Returns the node to which the next operation goes first, if the client knows it.
-    #[doc(hidden)]
     fn next_node(&self) -> Option<NodeId> {
         None
     }
 
     /// Sends the next operation to the node with which the client began. Returns whether it had moved to another.
-    #[doc(hidden)]
     fn return_to_first_node(&mut self) -> bool {
         false
     }
@@ -80,7 +77,6 @@ pub trait Client: Send {
 }
 
 /// The error of an operation that definitely had no effect.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Rejected(pub String);
@@ -118,27 +114,27 @@ impl Op {
     }
 
     /// Returns an operation without a result.
-    pub(crate) fn write(f: &str, value: impl Into<Value>) -> Op {
+    pub fn write(f: &str, value: impl Into<Value>) -> Op {
         Op::new(f, value).returning(Shape::NOTHING)
     }
 
-    pub(crate) fn returning(self, result: Shape) -> Op {
+    pub fn returning(self, result: Shape) -> Op {
         Op { result, ..self }
     }
 
     /// Whether its success shows that the cluster takes writes. A queue may be empty, and may not confirm an `ack`.
-    pub(crate) fn is_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         !self.is_read() && !["dequeue", "ack", "drain"].contains(&self.f.as_str())
     }
 
     /// Whether it is a write that has succeeded. A node that refuses all writes may still find that a comparison fails.
-    pub(crate) fn has_written(&self, completion: &Completion) -> bool {
+    pub fn has_written(&self, completion: &Completion) -> bool {
         let is_mismatch = matches!(completion, Completion::Answered(answer, _) if call::is_mismatch(answer));
         self.is_write() && completion.is_ok() && !is_mismatch
     }
 
     /// Whether it changes nothing.
-    pub(crate) fn is_read(&self) -> bool {
+    pub fn is_read(&self) -> bool {
         match (&self.call, self.f.as_str()) {
             (Some(call), _) => call::is_read(call),
             (None, "txn") => self.value.as_array().into_iter().flatten().all(|micro| micro[0] == "r"),
@@ -148,7 +144,7 @@ impl Op {
 
     /// Checks a client's result, and gives it the form that the history stores. An error says what the result
     /// should have been.
-    pub(crate) fn accept(&self, result: Option<Value>) -> Result<Completion, String> {
+    pub fn accept(&self, result: Option<Value>) -> Result<Completion, String> {
         if let Some(call) = &self.call {
             let answer = call::answer(call, &self.value, result.as_ref())?;
             return Ok(Completion::Answered(answer, Claim::default()));
@@ -174,7 +170,6 @@ impl Completion {
     }
 
     /// Classifies a client's error, which is unknown unless it is a [`Rejected`].
-    #[doc(hidden)]
     #[must_use]
     pub fn of_error(error: &anyhow::Error) -> Completion {
         let reason = format!("{error:#}");

@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 
 /// The deepest nesting of a value in a history.
-pub(crate) const DEPTH_MAX: usize = 32;
+pub const DEPTH_MAX: usize = 32;
 
 /// The type of a result. Go encodes an empty list or map as null, so null passes for both.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Shape {
-    pub(crate) description: &'static str,
+pub struct Shape {
+    pub description: &'static str,
     /// Takes the result and the operation's argument.
     test: fn(&Value, &Value) -> bool,
     stored: Stored,
@@ -27,37 +27,37 @@ enum Stored {
 }
 
 impl Shape {
-    pub(crate) const NOTHING: Shape = Shape { stored: Stored::Argument, ..Shape::VALUE };
-    pub(crate) const ANY: Shape = Shape { stored: Stored::Optional, ..Shape::VALUE };
-    pub(crate) const VALUE: Shape = Shape::new("any JSON", |_, _| true);
-    pub(crate) const INTEGER: Shape = Shape::new("an integer", |value, _| value.is_i64());
-    pub(crate) const INTEGER_OR_NULL: Shape =
+    pub const NOTHING: Shape = Shape { stored: Stored::Argument, ..Shape::VALUE };
+    pub const ANY: Shape = Shape { stored: Stored::Optional, ..Shape::VALUE };
+    pub const VALUE: Shape = Shape::new("any JSON", |_, _| true);
+    pub const INTEGER: Shape = Shape::new("an integer", |value, _| value.is_i64());
+    pub const INTEGER_OR_NULL: Shape =
         Shape::new("an integer or null", |value, _| value.is_i64() || value.is_null());
-    pub(crate) const LIST: Shape = Shape::new("a list", |value, _| value.is_array() || value.is_null());
-    pub(crate) const PAIRS: Shape = Shape::new("a list of [integer, value]", |value, _| {
+    pub const LIST: Shape = Shape::new("a list", |value, _| value.is_array() || value.is_null());
+    pub const PAIRS: Shape = Shape::new("a list of [integer, value]", |value, _| {
         let is_pair = |pair: &Value| pair.as_array().is_some_and(|it| it.len() == 2 && it[0].is_i64());
         value.is_null() || value.as_array().is_some_and(|pairs| pairs.iter().all(is_pair))
     });
 
-    pub(crate) const fn new(description: &'static str, test: fn(&Value, &Value) -> bool) -> Shape {
+    pub const fn new(description: &'static str, test: fn(&Value, &Value) -> bool) -> Shape {
         Shape { description, test, stored: Stored::Required }
     }
 
     /// Stores the result as `{field: result}`, unless it is null.
-    pub(crate) const fn stored_as(self, field: &'static str) -> Shape {
+    pub const fn stored_as(self, field: &'static str) -> Shape {
         Shape { stored: Stored::Field(field), ..self }
     }
 
-    pub(crate) fn fits(&self, result: &Value, argument: &Value) -> bool {
+    pub fn fits(&self, result: &Value, argument: &Value) -> bool {
         (self.test)(result, argument)
     }
 
-    pub(crate) fn is_required(&self) -> bool {
+    pub fn is_required(&self) -> bool {
         !matches!(self.stored, Stored::Argument | Stored::Optional)
     }
 
     /// Returns the JSON that the history stores as the value of a successful operation.
-    pub(crate) fn store(&self, result: String, argument: &Value) -> String {
+    pub fn store(&self, result: String, argument: &Value) -> String {
         match self.stored {
             Stored::Argument => argument.to_string(),
             Stored::Field(field) if result != "null" => format!("{{{}:{result}}}", json!(field)),
@@ -67,7 +67,7 @@ impl Shape {
 }
 
 /// Whether a value is shallow enough for the readers of a history.
-pub(crate) fn is_storable(value: &Value) -> bool {
+pub fn is_storable(value: &Value) -> bool {
     depth(value) <= DEPTH_MAX
 }
 

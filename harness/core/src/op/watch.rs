@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Shape;
 
-pub(crate) const SHAPE: Shape = Shape::new(
+pub const SHAPE: Shape = Shape::new(
     "a list of [integer, value], or an object with such `events` and an integer `progress` or `compacted`",
     |result, argument| match result.as_object() {
         Some(fields) => fields.iter().all(|(name, value)| match name.as_str() {
@@ -20,7 +20,7 @@ pub(crate) const SHAPE: Shape = Shape::new(
 );
 
 /// Returns the revision after which a watch continues, if it began after `after` and returned `result`.
-pub(crate) fn next_position(after: i64, result: &Value) -> i64 {
+pub fn next_position(after: i64, result: &Value) -> i64 {
     let events = result.get("events").unwrap_or(result).as_array();
     let last = events.and_then(|events| events.last()?[0].as_i64()).unwrap_or(after);
     ["progress", "compacted"].into_iter().filter_map(|field| result[field].as_i64()).fold(last, i64::max)

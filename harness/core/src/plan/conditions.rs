@@ -50,7 +50,7 @@ pub enum Variation {
 
 /// The operations that the clients send.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum LoadLevel {
+pub enum LoadLevel {
     #[default]
     Full,
     Reads,
@@ -60,28 +60,27 @@ pub(crate) enum LoadLevel {
 
 /// The default changes nothing, which is what a schedule without `with` means.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Conditions {
+pub struct Conditions {
     /// The role that it attacks, in a system that has several.
-    pub(crate) role: Option<String>,
-    pub(crate) load: LoadLevel,
+    pub role: Option<String>,
+    pub load: LoadLevel,
     /// The length of its waits, in percent of the usual one.
-    pub(crate) waits_percent: Option<u32>,
+    pub waits_percent: Option<u32>,
     /// The time that a sync takes on the first node, the second and so on.
-    pub(crate) syncs_ms: Vec<u32>,
-    pub(crate) stops_clock: bool,
-    pub(crate) heals_gradually: bool,
+    pub syncs_ms: Vec<u32>,
+    pub stops_clock: bool,
+    pub heals_gradually: bool,
     /// For `interrupt`, the time from the start of the activity to the fault.
-    pub(crate) after_ms: Option<u32>,
+    pub after_ms: Option<u32>,
     /// For `long-outage`, its length on the nodes' clocks.
-    pub(crate) outage_ms: Option<u32>,
+    pub outage_ms: Option<u32>,
 }
 
 impl Variation {
     /// Those of a run without `--vary` and without a schedule. The others pay off only over many runs.
-    pub(crate) const DEFAULT: [Variation; 5] =
-        [Self::Load, Self::Waits, Self::Syncs, Self::Clocks, Self::Healing];
+    pub const DEFAULT: [Variation; 5] = [Self::Load, Self::Waits, Self::Syncs, Self::Clocks, Self::Healing];
     /// Those that draw settings of the whole run.
-    pub(crate) const OF_RUNS: [Variation; 5] =
+    pub const OF_RUNS: [Variation; 5] =
         [Self::Workload, Self::Faults, Self::Rate, Self::Actions, Self::Setup];
 }
 
@@ -100,7 +99,7 @@ impl Conditions {
     pub(super) const SYNTAX: &str = "conditions like role=db,load=silence,waits=400%,syncs=0/12/3,clock=stopped,heal=gradual,after=5ms,outage=9000ms";
 
     /// Returns the factor on the length of waits.
-    pub(crate) fn stretch(&self) -> f64 {
+    pub fn stretch(&self) -> f64 {
         self.waits_percent.map_or(1.0, |percent| f64::from(percent) / 100.0)
     }
 

@@ -10,55 +10,64 @@
 
 use std::fmt;
 
-use super::kind::Driver;
 use super::text::digits;
-use super::{EventTrigger, KindSet, Sequence, SyntaxError, TypedFault, TypedTrigger, Victims, Words};
+use super::{EventTrigger, Fault, FaultKind, KindSet, Sequence, SyntaxError, Trigger, Victims, Words};
+use crate::system::faults::Driver;
 
 /// The episode that needs the simulated disk although it injects only kills.
-pub(crate) const KILL_POINT: &str = "kill-point";
+pub const KILL_POINT: &str = "kill-point";
 /// The duration of a fault that follows an event, unless its line has one.
 const DEFAULT_FOR_MS: u64 = 1_000;
 /// The latest start and the longest duration. It is far beyond any run, and keeps sums of times from overflowing.
 const YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
 
 /// An entry of a plan.
-#[derive(Debug, Clone)]
-pub(crate) struct Entry {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
     /// The start, in milliseconds since the workload began.
-    pub(crate) at_ms: u64,
-    pub(crate) for_ms: u64,
+    pub at_ms: u64,
+    pub for_ms: u64,
     /// The condition that it waits for after its start.
-    pub(crate) trigger: Option<TypedTrigger>,
-    pub(crate) item: Item,
+    pub trigger: Option<Trigger>,
+    pub item: Item,
 }
 
 /// The thing that an entry does.
-#[derive(Debug, Clone)]
-pub(crate) enum Item {
-    Fault(TypedFault),
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Item {
+    Fault(Fault),
     Episode(PlannedEpisode),
 }
 
 /// One turn of an episode of the aimed nemesis, which owns their catalogue.
-#[derive(Debug, Clone)]
-pub(crate) struct PlannedEpisode {
-    pub(crate) name: String,
-    pub(crate) sequence: Sequence,
-    pub(crate) seed: u64,
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlannedEpisode {
+    pub name: String,
+    pub sequence: Sequence,
+    pub seed: u64,
 }
 
 /// Returns whether a plan has episodes rather than timed faults.
-pub(crate) fn has_episodes(entries: &[Entry]) -> bool {
+pub fn has_episodes(entries: &[Entry]) -> bool {
     entries.iter().any(|entry| entry.episode().is_some())
 }
 
 /// Returns the kinds of the faults that a plan spells out.
-pub(crate) fn kinds_of(entries: &[Entry]) -> KindSet {
+pub fn kinds_of(entries: &[Entry]) -> KindSet {
     entries.iter().flat_map(Entry::faults).map(|fault| fault.kind).collect()
 }
 
+/// Returns the families of a plan's timed faults, sorted.
+pub fn timed_families(entries: &[Entry]) -> Vec<FaultKind> {
+    entries.iter().filter_map(Entry::fault).map(|fault| fault.kind).collect::<KindSet>().families()
+}
+
 impl Entry {
-    pub(crate) fn untimed(item: Item) -> Entry {
+    pub fn timed(at_ms: u64, for_ms: u64, fault: Fault) -> Entry {
+        Entry { at_ms, for_ms, trigger: None, item: Item::Fault(fault) }
+    }
+
+    pub fn untimed(item: Item) -> Entry {
         Entry { at_ms: 0, for_ms: 0, trigger: None, item }
     }
 
@@ -72,11 +81,11 @@ impl Entry {
         // A line that waits for an event may leave out both of its times.
         let begins_with_event = EventTrigger::read(&mut words.clone())?.is_some();
         let at_ms = if begins_with_event { 0 } else { read_time(words)? };
-        let trigger = TypedTrigger::read(words)?;
+        let trigger = Trigger::read(words)?;
         let item = read_triggered(words, trigger.as_ref())?;
         let for_ms = if words.has_event && words.peek().is_none() {
             match &item {
-                Item::Fault(fault) if fault.is_moment() => 0,
+                Item::Fault(fault) if fault.is_instant() => 0,
                 _ => DEFAULT_FOR_MS,
             }
         } else {
@@ -87,14 +96,21 @@ impl Entry {
         Ok(Entry { at_ms, for_ms, trigger, item })
     }
 
-    pub(crate) fn fault(&self) -> Option<&TypedFault> {
+    pub fn fault(&self) -> Option<&Fault> {
         match &self.item {
             Item::Fault(fault) => Some(fault),
             Item::Episode(_) => None,
         }
     }
 
-    pub(crate) fn episode(&self) -> Option<&PlannedEpisode> {
+    pub fn fault_mut(&mut self) -> Option<&mut Fault> {
+        match &mut self.item {
+            Item::Fault(fault) => Some(fault),
+            Item::Episode(_) => None,
+        }
+    }
+
+    pub fn episode(&self) -> Option<&PlannedEpisode> {
         match &self.item {
             Item::Fault(_) => None,
             Item::Episode(episode) => Some(episode),
@@ -102,7 +118,7 @@ impl Entry {
     }
 
     /// Returns its fault, or those of its episode's steps.
-    pub(crate) fn faults(&self) -> Vec<&TypedFault> {
+    pub fn faults(&self) -> Vec<&Fault> {
         match &self.item {
             Item::Fault(fault) => vec![fault],
             Item::Episode(episode) => episode.sequence.faults().collect(),
@@ -110,54 +126,92 @@ impl Entry {
     }
 
     /// Returns its event trigger, or those of its episode's steps.
-    pub(crate) fn event_triggers(&self) -> Vec<&EventTrigger> {
+    pub fn event_triggers(&self) -> Vec<&EventTrigger> {
         match (&self.item, &self.trigger) {
             (Item::Episode(episode), _) => episode.sequence.strikes().map(|step| &step.trigger).collect(),
-            (Item::Fault(_), Some(TypedTrigger::Event(trigger))) => vec![trigger],
+            (Item::Fault(_), Some(Trigger::Event(trigger))) => vec![trigger],
             (Item::Fault(_), _) => Vec::new(),
         }
     }
 
-    pub(crate) fn is_untimed_episode(&self) -> bool {
+    pub fn is_untimed_episode(&self) -> bool {
         self.episode().is_some() && self.until_ms() == 0 && self.trigger.is_none()
     }
 
     /// Returns whether it waits for file-system calls, which only the simulated disk shows.
-    pub(crate) fn watches_disks(&self) -> bool {
-        matches!(self.trigger, Some(TypedTrigger::BeforeSync { .. }))
+    pub fn watches_disks(&self) -> bool {
+        matches!(self.trigger, Some(Trigger::BeforeSync { .. }))
             || self.event_triggers().into_iter().any(EventTrigger::is_of_disks)
             || self.episode().is_some_and(|episode| episode.name == KILL_POINT)
     }
 
     /// Returns whether its trigger needs messages to be counted.
-    pub(crate) fn counts_messages(&self) -> bool {
-        matches!(self.trigger, Some(TypedTrigger::Messages { .. }))
+    pub fn counts_messages(&self) -> bool {
+        matches!(self.trigger, Some(Trigger::Messages { .. }))
     }
 
-    pub(crate) fn until_ms(&self) -> u64 {
+    pub fn until_ms(&self) -> u64 {
         self.at_ms + self.for_ms
     }
 
     /// Returns the entry at another time. A trigger that counts operations holds only for the original time.
-    pub(crate) fn moved_to(&self, at_ms: u64) -> Entry {
+    pub fn moved_to(&self, at_ms: u64) -> Entry {
         let mut moved = Entry { at_ms, ..self.clone() };
-        if let Some(TypedTrigger::Answered(_)) = moved.trigger {
+        if let Some(Trigger::Answered(_)) = moved.trigger {
             moved.trigger = None;
         }
         moved
     }
 
     /// Returns the entry that repeats this one at the same point of the workload: after `answered` operations.
-    pub(crate) fn as_executed(&self, at_ms: u64, answered: u64) -> Entry {
+    pub fn as_executed(&self, at_ms: u64, answered: u64) -> Entry {
         let for_ms = match self.trigger {
             // A late fault ended on time, so it was shorter. A duration that was not zero stays so.
             None => self.until_ms().saturating_sub(at_ms).clamp(self.for_ms.min(1), self.for_ms),
             // A triggered fault kept its full duration.
-            Some(TypedTrigger::Answered(_)) => self.for_ms,
+            Some(Trigger::Answered(_)) => self.for_ms,
             // Any other trigger finds the point again.
             Some(_) => return self.clone(),
         };
-        Entry { at_ms, for_ms, trigger: Some(TypedTrigger::Answered(answered)), item: self.item.clone() }
+        Entry { at_ms, for_ms, trigger: Some(Trigger::Answered(answered)), item: self.item.clone() }
+    }
+
+    /// Returns an episode that keeps its conditions, but chooses its own events and faults.
+    pub fn without_steps(&self) -> Entry {
+        let mut entry = self.clone();
+        // A walk is nothing but its steps.
+        if let Item::Episode(episode) = &mut entry.item
+            && episode.sequence.walk.is_empty()
+        {
+            episode.sequence =
+                Sequence { conditions: episode.sequence.conditions.clone(), ..Sequence::default() };
+        }
+        entry
+    }
+
+    /// Returns the number of a walk's written steps, and zero for any other entry.
+    pub fn walk_length(&self) -> usize {
+        self.episode().map_or(0, |episode| episode.sequence.walk.len())
+    }
+
+    /// Returns the walks that lack a half, a quarter or an eighth of this one's steps. Any other entry has none.
+    pub fn shorter_walks(&self) -> Vec<Entry> {
+        let Some(episode) = self.episode() else { return Vec::new() };
+        let count = episode.sequence.walk.len();
+        let mut walks = Vec::new();
+        if count < 2 {
+            return walks;
+        }
+        for parts in [2, 4, 8] {
+            let size = count.div_ceil(parts);
+            for start in (0..count).step_by(size) {
+                let mut shorter = episode.clone();
+                shorter.sequence.walk.drain(start..count.min(start + size));
+                let for_ms = (self.for_ms * shorter.sequence.walk.len() as u64).div_ceil(count as u64);
+                walks.push(Entry { for_ms, item: Item::Episode(shorter), ..self.clone() });
+            }
+        }
+        walks
     }
 }
 
@@ -165,7 +219,7 @@ impl Item {
     /// Parses a fault or an episode, leaving the words after it.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Item, SyntaxError> {
         if !words.take("episode") {
-            return TypedFault::read(words).map(Item::Fault);
+            return Fault::read(words).map(Item::Fault);
         }
         let name = words.next("an episode like figure-8")?.to_owned();
         let sequence = Sequence::read(words)?;
@@ -199,17 +253,17 @@ impl fmt::Display for Item {
 }
 
 /// Parses the item after a trigger, which may give the word `it` a meaning.
-fn read_triggered(words: &mut Words<'_>, trigger: Option<&TypedTrigger>) -> Result<Item, SyntaxError> {
+fn read_triggered(words: &mut Words<'_>, trigger: Option<&Trigger>) -> Result<Item, SyntaxError> {
     let start = words.clone();
     let item = Item::read(words)?;
     if let Item::Fault(fault) = &item
         && fault.victims == Some(Victims::IT)
     {
         // This trigger names its node. That of an event is known only when the event comes.
-        if let Some(TypedTrigger::BeforeSync { node, .. }) = trigger {
+        if let Some(Trigger::BeforeSync { node, .. }) = trigger {
             return Ok(Item::Fault(fault.with_victims(Victims::Nodes(vec![*node]))));
         }
-        if fault.kind.driver == Driver::Admin {
+        if fault.kind.driver() == Driver::Admin {
             return Err(start.error("a membership change of a node or a role"));
         }
     }

@@ -9,8 +9,7 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-use super::{Conditions, Fault, Role, SyntaxError, TypedFault, Victims, WalkStep, Words};
-use crate::lab::disk::DiskFault;
+use super::{Conditions, Fault, SyntaxError, Victims, WalkStep, Words};
 use crate::lab::disk::call::{CallKind, Side};
 use crate::node_id::NodeId;
 use crate::observe::{Hit, Kind, Pattern, Seen};
@@ -20,15 +19,15 @@ const STEPS_MAX: usize = 16;
 
 /// Waits for the `count`th matching event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct EventTrigger {
-    pub(crate) pattern: Pattern,
-    pub(crate) count: u64,
-    pub(crate) source: Source,
+pub struct EventTrigger {
+    pub pattern: Pattern,
+    pub count: u64,
+    pub source: Source,
 }
 
 /// The nodes whose events count.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Source {
+pub enum Source {
     Any,
     Nodes(Vec<NodeId>),
     Leader,
@@ -41,23 +40,23 @@ pub(crate) enum Source {
 
 /// The explicit part of an episode, which follows its name. An episode that has none makes its own choices, and the
 /// stored schedule has those that it made.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Sequence {
-    pub(crate) conditions: Conditions,
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Sequence {
+    pub conditions: Conditions,
     /// The phase in which it waits for its first event.
-    pub(crate) during: Option<String>,
+    pub during: Option<String>,
     /// The class of files that it corrupts.
-    pub(crate) file: Option<String>,
-    pub(crate) steps: Vec<Strike>,
+    pub file: Option<String>,
+    pub steps: Vec<Strike>,
     /// The steps of a walk, which has none of the above.
-    pub(crate) walk: Vec<WalkStep>,
+    pub walk: Vec<WalkStep>,
 }
 
 /// A step of a sequence: a fault at an event.
-#[derive(Debug, Clone)]
-pub(crate) struct Strike {
-    pub(crate) trigger: EventTrigger,
-    pub(crate) fault: TypedFault,
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Strike {
+    pub trigger: EventTrigger,
+    pub fault: Fault,
 }
 
 impl Source {
@@ -110,7 +109,7 @@ impl EventTrigger {
     }
 
     /// Returns the trigger that would have waited for a hit, on a node of the same role.
-    pub(crate) fn of_hit(hit: &Hit) -> EventTrigger {
+    pub fn of_hit(hit: &Hit) -> EventTrigger {
         let source = match hit.leads {
             _ if hit.is_starting => Source::Starting,
             Some(true) => Source::Leader,
@@ -121,7 +120,7 @@ impl EventTrigger {
     }
 
     /// Returns the filter of its trap.
-    pub(crate) fn filter(&self) -> impl FnMut(&Seen<'_>) -> bool + Send + use<> {
+    pub fn filter(&self) -> impl FnMut(&Seen<'_>) -> bool + Send + use<> {
         let EventTrigger { pattern, mut count, source } = self.clone();
         move |seen| {
             let is_source = match &source {
@@ -140,12 +139,12 @@ impl EventTrigger {
     }
 
     /// Whether it needs the simulated disk.
-    pub(crate) fn is_of_disks(&self) -> bool {
+    pub fn is_of_disks(&self) -> bool {
         matches!(self.pattern.kind, Kind::Call(..))
     }
 
     /// Whether it needs a leader probe.
-    pub(crate) fn is_of_roles(&self) -> bool {
+    pub fn is_of_roles(&self) -> bool {
         self.pattern.kind == Kind::Leader || matches!(self.source, Source::Leader | Source::Follower)
     }
 }
@@ -183,46 +182,14 @@ impl fmt::Display for EventTrigger {
     }
 }
 
-impl TypedFault {
-    /// Returns the name under which strikes are counted: its kind, except that a failed call and a full disk differ.
-    pub(crate) fn label(&self) -> String {
-        match self.variant() {
-            Some(Fault::Disk { trouble: DiskFault::Errors { .. }, .. }) => "error".to_owned(),
-            Some(Fault::Disk { trouble: DiskFault::Full, .. }) => "full".to_owned(),
-            _ => self.kind.name.to_owned(),
-        }
-    }
-
-    /// Aims a fault at the nodes on which its event happened: `it` is the first, and a set of nodes starts with them.
-    pub(crate) fn aimed_at(&self, hits: &[Hit]) -> TypedFault {
-        let nodes = hits.iter().map(|hit| hit.node);
-        match self.victims.clone() {
-            Some(victims) if victims == Victims::IT => {
-                self.with_victims(Victims::Nodes(nodes.take(1).collect()))
-            }
-            Some(Victims::Role { role: role @ (Role::Majority | Role::Minority), otherwise })
-                if otherwise.is_empty() =>
-            {
-                self.with_victims(Victims::Role { role, otherwise: nodes.collect() })
-            }
-            _ => self.clone(),
-        }
-    }
-}
-
 impl Sequence {
-    /// Parses a stored sequence.
-    pub(crate) fn of(text: &str) -> Sequence {
-        Sequence::read(&mut Words::of(text)).unwrap_or_default()
-    }
-
     /// Returns its faults at events, including those of a walk.
-    pub(crate) fn strikes(&self) -> impl Iterator<Item = &Strike> {
+    pub fn strikes(&self) -> impl Iterator<Item = &Strike> {
         self.steps.iter().chain(self.walk.iter().filter_map(|step| step.strike.as_ref()))
     }
 
     /// Returns every fault that it spells out.
-    pub(crate) fn faults(&self) -> impl Iterator<Item = &TypedFault> {
+    pub fn faults(&self) -> impl Iterator<Item = &Fault> {
         let degradations = self.walk.iter().filter_map(|step| step.degradation.as_ref());
         self.strikes().map(|strike| &strike.fault).chain(degradations)
     }
@@ -250,7 +217,7 @@ impl Sequence {
             }
             let trigger =
                 EventTrigger::read(words)?.ok_or_else(|| words.error("a trigger like `on elected:`"))?;
-            sequence.steps.push(Strike { trigger, fault: TypedFault::read(words)? });
+            sequence.steps.push(Strike { trigger, fault: Fault::read(words)? });
             is_required = words.take("then");
         }
         Ok(sequence)
@@ -281,7 +248,7 @@ impl fmt::Display for Sequence {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::{PlannedFault, Script};
+    use crate::plan::{Entry, Script};
 
     #[test]
     fn schedules_with_events_are_completed_and_survive_printing_and_json() {
@@ -314,7 +281,7 @@ mod tests {
             assert_eq!(script.to_string().trim_end(), printed);
             assert_eq!(printed.parse(), Ok(script.clone()));
             let json = serde_json::to_string(&script.faults).unwrap();
-            assert_eq!(serde_json::from_str::<Vec<PlannedFault>>(&json).unwrap(), script.faults);
+            assert_eq!(serde_json::from_str::<Vec<Entry>>(&json).unwrap(), script.faults);
         }
     }
 

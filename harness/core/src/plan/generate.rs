@@ -11,10 +11,10 @@
 
 use rand::seq::SliceRandom;
 
+use super::definition::Generator;
 use super::faults::kill_mover;
-use super::kind::Generator;
 use super::slot::{GAP_MS, Slot, shuffled_nodes, times, victim_choices};
-use super::{FaultKind, PLAN_VERSION, Plan, PlannedFault, Settings, Victims};
+use super::{Definition, Entry, FaultKind, Plan, Settings, Victims};
 use crate::lab::Shape;
 use crate::rng::{Stream, generator};
 
@@ -54,7 +54,7 @@ pub fn draw(settings: &Settings) -> Plan {
         let times = times(settings.time_ms, track.len(), &mut rng);
         for (at, (kind, (at_ms, for_ms))) in track.into_iter().zip(times).enumerate() {
             let order = shuffled_nodes(settings, &mut rng);
-            let Some(Generator::Shared(generate)) = kind.base().generator else {
+            let Some(Generator::Shared(generate)) = Definition::of(kind).generator else {
                 unreachable!("{kind} has no track")
             };
             let fault = generate(Slot {
@@ -66,23 +66,24 @@ pub fn draw(settings: &Settings) -> Plan {
                 movers: &movers,
                 rng: &mut rng,
             });
-            faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault });
+            faults.push(Entry::timed(at_ms, for_ms, fault));
         }
     }
     for kind in &settings.faults {
-        if let Some(Generator::Own(generate)) = kind.base().generator {
+        if let Some(Generator::Own(generate)) = Definition::of(*kind).generator {
             faults.extend(generate(settings, count));
         }
     }
-    faults.sort_by_cached_key(|planned| (planned.at_ms, planned.fault.kind()));
+    sort(&mut faults);
     spare(&mut faults, nodes.len());
-    Plan { version: PLAN_VERSION, scenario: None, settings: settings.clone(), faults }
+    Plan::of(settings.clone(), faults)
 }
 
 /// Returns the fault kinds of each track. With fewer than three nodes, kills and pauses share a track,
 /// because together they could stop every node.
 fn tracks(settings: &Settings, count: usize) -> Vec<Vec<FaultKind>> {
-    let with_track = settings.faults.iter().filter(|kind| kind.has_track());
+    let has_track = |kind: FaultKind| matches!(Definition::of(kind).generator, Some(Generator::Shared(_)));
+    let with_track = settings.faults.iter().filter(|kind| has_track(**kind));
     let (process, others): (Vec<FaultKind>, Vec<FaultKind>) =
         with_track.partition(|&&kind| matches!(kind, FaultKind::Kill | FaultKind::Pause));
     let mut tracks: Vec<Vec<FaultKind>> = if settings.nodes < 3 && process.len() > 1 {
@@ -94,15 +95,21 @@ fn tracks(settings: &Settings, count: usize) -> Vec<Vec<FaultKind>> {
     tracks
 }
 
+/// Sorts faults by their start, and then by their kind.
+pub(super) fn sort(faults: &mut [Entry]) {
+    faults.sort_by_key(|entry| (entry.at_ms, entry.fault().map(|fault| fault.kind)));
+}
+
 /// Reduces a fault with several victims to one if, with overlapping faults, it would stop every node.
-pub(super) fn spare(faults: &mut [PlannedFault], nodes: usize) {
+pub(super) fn spare(faults: &mut [Entry], nodes: usize) {
     for at in 0..faults.len() {
         let overlapping =
-            faults.iter().enumerate().filter(|&(index, other)| index != at && other.overlaps(&faults[at]));
-        let victims = overlapping.filter_map(|(_, other)| other.victims());
+            faults.iter().enumerate().filter(|&(index, other)| index != at && overlaps(other, &faults[at]));
+        let victims = overlapping.filter_map(|(_, other)| stopped_by(other));
         let others: usize = victims.map(|victims| victims.count(nodes)).sum();
-        if faults[at].fault.stops_nodes()
-            && let Some(victims) = faults[at].fault.victims_mut()
+        if let Some(fault) = faults[at].fault_mut()
+            && fault.stops_nodes()
+            && let Some(victims) = &mut fault.victims
             && victims.count(nodes) > 1
             && victims.count(nodes) + others >= nodes
         {
@@ -111,14 +118,12 @@ pub(super) fn spare(faults: &mut [PlannedFault], nodes: usize) {
     }
 }
 
-impl PlannedFault {
-    /// Whether the faults overlap, or would if one ran late.
-    fn overlaps(&self, other: &PlannedFault) -> bool {
-        self.at_ms < other.until_ms() + GAP_MS && other.at_ms < self.until_ms() + GAP_MS
-    }
+/// Returns the nodes that an entry stops, as far as the plan determines them.
+pub(super) fn stopped_by(entry: &Entry) -> Option<&Victims> {
+    entry.fault().filter(|fault| fault.stops_nodes())?.victims.as_ref()
+}
 
-    /// Returns the nodes that this fault stops, as far as the plan determines them.
-    pub(super) fn victims(&self) -> Option<Victims> {
-        if self.fault.stops_nodes() { self.fault.victims() } else { None }
-    }
+/// Returns whether two faults overlap, or would if one ran late.
+fn overlaps(one: &Entry, other: &Entry) -> bool {
+    one.at_ms < other.until_ms() + GAP_MS && other.at_ms < one.until_ms() + GAP_MS
 }

@@ -32,7 +32,7 @@ pub struct SyntaxError {
 
 impl SyntaxError {
     /// Returns the message without the position.
-    pub(crate) fn reason(&self) -> String {
+    pub fn reason(&self) -> String {
         format!("{}, expected {}", self.found, self.expected)
     }
 }

@@ -12,8 +12,8 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
 
-use super::settings::invalid;
-use super::{Fault, FaultKind, Options, PlannedFault, Reach, Role, Settings, SettingsError, Victims};
+use super::{Entry, Fault, FaultKind, Options, Reach, Role, Settings, SettingsError, Victims};
+use crate::failure::invalid;
 use crate::lab::router::{Distribution, Latency, SERVICES};
 use crate::lab::{Impairment, Shape};
 use crate::node_id::NodeId;
@@ -47,22 +47,22 @@ pub struct Parameters {
     nemesis_interval: f64,
     /// Neighbours that the broadcast workload suggests
     #[arg(long, value_name = "NAME", value_enum, default_value_t)]
-    pub(crate) topology: Topology,
+    pub topology: Topology,
     /// Exit with code 15 unless this share of the operations succeeds: total, or 0 to 1, such as 0.9 or 9/10
     #[arg(long, value_name = "SHARE", value_parser = share)]
-    pub(crate) availability: Option<f64>,
+    pub availability: Option<f64>,
     /// Most reads and writes in a transaction
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000))]
-    pub(crate) max_txn_length: u32,
+    pub max_txn_length: u32,
     /// Writes after which a key of a transactional or kafka workload is replaced
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) max_writes_per_key: u32,
+    pub max_writes_per_key: u32,
     /// Time without faults before the final reads, in seconds
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = |text: &str| number(text, 0.0, 3_600.0))]
     recovery_time: f64,
     /// Fail on anomalies that Maelstrom does not look for, which are otherwise warnings
     #[arg(long)]
-    pub(crate) strict: bool,
+    pub strict: bool,
     /// Print what nodes write to stderr
     #[arg(long)]
     pub log_stderr: bool,
@@ -97,7 +97,7 @@ pub enum Nemesis {
 
 /// A value of `--topology`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Topology {
+pub enum Topology {
     #[default]
     Grid,
     Line,
@@ -138,7 +138,7 @@ impl Parameters {
     }
 
     /// Parses the assignments of `--set`. Of several to one key, the last counts.
-    pub(crate) fn read(set: &[String]) -> Result<Parameters, SettingsError> {
+    pub fn read(set: &[String]) -> Result<Parameters, SettingsError> {
         let key = |assignment: &str| assignment.split('=').next().map(str::to_owned);
         let mut keys = BTreeSet::new();
         let last = set.iter().rev().filter(|assignment| keys.insert(key(assignment)));
@@ -186,7 +186,7 @@ impl Parameters {
 
     /// Draws timed faults of the kinds in `settings`. Partitions, message faults and process faults each have
     /// a track, on which faults and quiet times alternate.
-    pub fn draw(&self, settings: &Settings, nodes: &[NodeId]) -> Vec<PlannedFault> {
+    pub fn draw(&self, settings: &Settings, nodes: &[NodeId]) -> Vec<Entry> {
         use Nemesis::{Duplicate, Kill, Loss, OneWay, Partition, Pause, Reorder};
         let (mut rng, mut faults) = (generator(settings.seed, Stream::Faults), Vec::new());
         for track in [&[Partition, OneWay][..], &[Loss, Duplicate, Reorder], &[Pause, Kill]] {
@@ -209,7 +209,7 @@ impl Parameters {
                 let end_ms = settings.time_ms - if *nemesis == Kill { mean_ms / 2 } else { 0 };
                 let Some(left_ms @ 1..) = end_ms.checked_sub(at_ms) else { break };
                 let fault = nemesis.draw(nodes, &mut rng);
-                faults.push(PlannedFault { at_ms, for_ms: for_ms.min(left_ms), anchor: None, fault });
+                faults.push(Entry::timed(at_ms, for_ms.min(left_ms), fault));
                 at_ms += for_ms + quiet_ms;
             }
         }
@@ -262,15 +262,15 @@ impl Nemesis {
         let mut partition = |shapes: &[Shape]| {
             let shapes = Vec::from_iter(shapes.iter().filter(|shape| shape.fits(nodes.len())));
             let shape = **shapes.choose(rng).expect("partitions are drawn for two nodes or more");
-            Fault::Partition { shape, around: Victims::Nodes(order.clone()) }
+            Fault::partition(Victims::Nodes(order.clone()), shape)
         };
         let impairment = match self {
             Nemesis::Partition => {
                 return partition(&[Shape::Isolate, Shape::Minority, Shape::Halves, Shape::Ring]);
             }
             Nemesis::OneWay => return partition(&[Shape::Mute, Shape::Deaf]),
-            Nemesis::Pause => return Fault::Pause { victims: minority },
-            Nemesis::Kill => return Fault::Kill { victims: minority },
+            Nemesis::Pause => return Fault::pause(minority),
+            Nemesis::Kill => return Fault::kill(minority),
             Nemesis::Loss => Impairment { loss_per_mille: per_mille, ..none },
             Nemesis::Duplicate => Impairment { duplicate_per_mille: per_mille, ..none },
             Nemesis::Reorder => Impairment { reorder_per_mille: per_mille, ..none },
@@ -283,7 +283,7 @@ impl Nemesis {
 
 impl Topology {
     /// Returns the positions of a node's neighbours in a cluster of `count`, in Maelstrom's order.
-    pub(crate) fn neighbours(self, node: usize, count: usize) -> Vec<usize> {
+    pub fn neighbours(self, node: usize, count: usize) -> Vec<usize> {
         let tree = |width: usize| {
             let parent = node.checked_sub(1).map(|it| it / width);
             Vec::from_iter(parent.into_iter().chain(node * width + 1..=node * width + width))
@@ -304,17 +304,6 @@ impl Topology {
         };
         neighbours.retain(|other| *other != node && *other < count);
         neighbours
-    }
-}
-
-impl Fault {
-    /// Maps a fault that was drawn for `n1`, `n2` and so on to the same positions in `nodes`.
-    pub(crate) fn renumbered(mut self, nodes: &[NodeId]) -> Fault {
-        if let Some(victims) = self.victims_mut() {
-            let at = |node: &NodeId| nodes.get((node.0 as usize).wrapping_sub(1)).copied().unwrap_or(*node);
-            *victims = victims.found(&Vec::from_iter(victims.named().iter().map(at)));
-        }
-        self
     }
 }
 
@@ -386,8 +375,9 @@ mod tests {
             let settings = Settings { time_ms: 3_000, ..Overrides::default().settings(seed, kinds) };
             let faults =
                 parameters("nemesis=one-way,loss,reorder,pause,kill").unwrap().draw(&settings, &nodes);
-            let end_ms = |fault: &Fault| if matches!(fault, Fault::Kill { .. }) { 2_700 } else { 3_000 };
-            assert!(faults.iter().all(|planned| planned.until_ms() <= end_ms(&planned.fault)));
+            let end_ms =
+                |entry: &Entry| if entry.fault().unwrap().kind == FaultKind::Kill { 2_700 } else { 3_000 };
+            assert!(faults.iter().all(|planned| planned.until_ms() <= end_ms(planned)));
             let text = Script { faults, ..Script::default() }.to_string();
             assert!(["loss", "reorder", "pause", "kill"].iter().all(|word| text.contains(word)), "{text}");
             assert!(

@@ -17,7 +17,7 @@ use super::lexer::with_unit;
 use crate::rng::{Stream, derive, generator};
 
 /// Below the request limits of etcd, NATS and ZooKeeper, even in base64.
-pub(crate) const SIZE_KB_MAX: usize = 400;
+pub const SIZE_KB_MAX: usize = 400;
 const BURST_PERIOD_MS: RangeInclusive<u64> = 10..=10_000;
 /// The name of the default.
 const EVEN: &str = "even";
@@ -27,21 +27,21 @@ const EVEN: &str = "even";
 #[non_exhaustive]
 pub struct Mix {
     /// The kind of the hot keys of the workload `mixed`.
-    pub(crate) keys: WorkloadKind,
+    pub keys: WorkloadKind,
     /// The percentage of operations that must be writes. The workload chooses the others.
-    pub(crate) write_percent: u64,
+    pub write_percent: u64,
     /// The percentage of the operations on keys that are written once, which sets the amount of data.
-    pub(crate) write_once_percent: u64,
+    pub write_once_percent: u64,
     /// The same for the key with large values.
-    pub(crate) large_percent: u64,
+    pub large_percent: u64,
     /// Large values have between half of this size and all of it. Without one, they have any order of magnitude.
-    pub(crate) size_kb: Option<usize>,
+    pub size_kb: Option<usize>,
     /// The percentage of compare-and-sets that become deletes.
-    pub(crate) delete_percent: u64,
+    pub delete_percent: u64,
     /// Whether one client follows the watched key only now and then.
-    pub(crate) has_slow_watcher: bool,
+    pub has_slow_watcher: bool,
     /// The clients send the operations of each such period at its start, and then are idle.
-    pub(crate) burst_period_ms: Option<u64>,
+    pub burst_period_ms: Option<u64>,
 }
 
 impl Default for Mix {
@@ -61,7 +61,7 @@ impl Default for Mix {
 
 impl Mix {
     /// Draws moderate shares. Stored schedules that vary the workload and have no `set mix` rely on these very draws.
-    pub(crate) fn of_seed(seed: u64) -> Mix {
+    pub fn of_seed(seed: u64) -> Mix {
         let rng = &mut generator(derive(seed, Stream::Swarm), Stream::Settings);
         let keys = [Mixed, Mixed, Mixed, Mixed, Mixed, Append, Register, Cas].choose(rng).copied();
         let mut percent = |choices: [u64; 4]| choices.choose(rng).copied().unwrap_or_default();
@@ -76,7 +76,6 @@ impl Mix {
     }
 
     /// Returns the even mix, and then those in which one part of this one is as usual.
-    #[doc(hidden)]
     #[must_use]
     pub fn simpler(self) -> Vec<Mix> {
         let even = Mix::default();
@@ -95,7 +94,6 @@ impl Mix {
     }
 
     /// Returns whether it writes more data per operation than the default does.
-    #[doc(hidden)]
     #[must_use]
     pub fn grows_data(self) -> bool {
         let even = Mix::default();

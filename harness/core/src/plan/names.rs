@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use super::typed_fault::Aim;
-use super::{Entry, Role, SyntaxError, TypedFault, Victims, Words};
+use super::injectable::Aim;
+use super::{Entry, Fault, Role, SyntaxError, Victims, Words};
 use crate::node_id::NodeId;
 use crate::plan::NodeNames;
 use crate::system::NodeRole;
@@ -88,7 +88,7 @@ impl Entry {
 
 impl Victims {
     /// Parses a text that has only victims.
-    pub(crate) fn read_named(text: &str, names: &NodeNames) -> Result<Victims, SyntaxError> {
+    pub fn read_named(text: &str, names: &NodeNames) -> Result<Victims, SyntaxError> {
         let mut words = Words::of(text);
         if !names.is_empty() {
             words.names = Some(names);
@@ -100,7 +100,7 @@ impl Victims {
 }
 
 /// Refuses a fault on a named node whose role does not take it, since another node would be hit in its place.
-pub(super) fn check_allowed(fault: &TypedFault, names: &NodeNames, roles: &[NodeRole]) -> Result<(), String> {
+pub(super) fn check_allowed(fault: &Fault, names: &NodeNames, roles: &[NodeRole]) -> Result<(), String> {
     let Some(Victims::Nodes(mut nodes)) = fault.victims.clone() else { return Ok(()) };
     let kind = fault.kind;
     let refuses =
@@ -120,7 +120,7 @@ pub(super) fn check_allowed(fault: &TypedFault, names: &NodeNames, roles: &[Node
 }
 
 /// Returns the words of a schedule's faults that are read as keywords or numbers, although other nodes have them as names.
-pub(crate) fn shadowed_names<'a>(schedule: &'a str, names: &NodeNames) -> BTreeSet<&'a str> {
+pub fn shadowed_names<'a>(schedule: &'a str, names: &NodeNames) -> BTreeSet<&'a str> {
     let mut shadowed = BTreeSet::new();
     for mut words in schedule.lines().map(Words::of).filter(|words| words.peek() != Some("set")) {
         while let Ok(word) = words.next("") {

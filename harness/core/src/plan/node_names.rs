@@ -32,7 +32,7 @@ impl NodeNames {
         names
     }
 
-    pub(crate) fn of_roles(roles: &[NodeRole]) -> NodeNames {
+    pub fn of_roles(roles: &[NodeRole]) -> NodeNames {
         let mut names = NodeNames::default();
         for role in roles.iter().filter(|role| !role.name.is_empty()) {
             names.roles.insert(role.name.clone(), role.nodes.clone());
@@ -59,7 +59,7 @@ impl NodeNames {
     }
 
     /// Returns whether a number is that of a job, which has ended before the faults begin.
-    pub(crate) fn is_job(&self, node: NodeId) -> bool {
+    pub fn is_job(&self, node: NodeId) -> bool {
         !self.roles.values().any(|nodes| nodes.contains(&node))
     }
 
@@ -93,7 +93,7 @@ impl NodeNames {
     }
 
     /// Returns the host names and the role of the node whose number a field holds.
-    pub(crate) fn all_of(&self, field: &str) -> Vec<String> {
+    pub fn all_of(&self, field: &str) -> Vec<String> {
         let Some(node) = self.numbered(field) else { return Vec::new() };
         let roles = self.roles.iter().filter(|(_, nodes)| nodes.contains(&node)).map(|(role, _)| role);
         self.hosts[&node].iter().chain(roles).cloned().collect()
@@ -172,11 +172,11 @@ fn is_in_word(letter: char) -> bool {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+pub mod tests {
     use super::*;
 
     /// Numbers the hosts of these roles from 1.
-    pub(crate) fn roles(roles: &[(&str, &[&str])]) -> Vec<NodeRole> {
+    pub fn roles(roles: &[(&str, &[&str])]) -> Vec<NodeRole> {
         let mut numbers = (1..).map(NodeId);
         let role = |(name, hosts): &(&str, &[&str])| NodeRole {
             name: (*name).to_owned(),

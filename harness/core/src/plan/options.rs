@@ -10,11 +10,10 @@ use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::declare::{millis, name, path, settings, text};
 use super::entry::kinds_of;
-use super::faults::{kill, stalls};
 use super::overrides::parse_flag;
 use super::{
-    ActionInterval, Entry, FaultSelection, FaultSet, KindSet, Mix, PlannedFault, Settings, Variation,
-    WorkloadKind, has_episodes, released,
+    ActionInterval, Entry, FaultKind, FaultSelection, KindSet, Mix, Settings, Variation, WorkloadKind,
+    has_episodes,
 };
 use crate::lab::clocks::Speed;
 use crate::lab::disk::DiskModel;
@@ -81,10 +80,7 @@ settings! {
         strategy: Option<Strategy> = Option::or => "strategy" if_aimed;
         /// The fault kinds that the episodes of a schedule may use (`set faults`).
         #[arg(skip)]
-        episode_faults: Option<FaultSet> = Option::or, "faults" Options::faults_line;
-        /// The same list in full, with the kinds that a [`FaultSet`] cannot name or leave out.
-        #[arg(skip)]
-        fault_selection: Option<FaultSelection> = Option::or;
+        episode_faults: Option<FaultSelection> = Option::or, "faults" Options::faults_line;
         /// Leave out kills, but not the kinds that `kill` includes. Older schedules have this setting
         #[arg(long, value_name = "BOOL", hide = true)]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -160,7 +156,6 @@ impl Options {
     /// A run with fewer episodes suggests `--time auto`, which has at least this many.
     pub const EPISODES_MIN: usize = 10;
 
-    #[doc(hidden)]
     pub fn is_aimed(&self) -> bool {
         self.strategy == Some(Strategy::Aimed)
     }
@@ -178,51 +173,35 @@ impl Options {
     }
 
     /// Switches stalls on or off, if a list of kinds names them.
-    pub(crate) fn select_stalls(&mut self, selection: FaultSelection) {
-        if selection.named.contains(&stalls::KIND) {
+    pub fn select_stalls(&mut self, selection: FaultSelection) {
+        if selection.named.contains(FaultKind::Stalls) {
             self.stalls = Some(true);
-        } else if selection.excluded.contains(&stalls::KIND) {
+        } else if selection.excluded.contains(FaultKind::Stalls) {
             self.stalls = Some(false);
         }
     }
 
-    /// Returns the list of `set faults`. If a program has changed the released field since it was read, that wins.
-    pub(crate) fn episode_selection(&self) -> Option<FaultSelection> {
-        let released = self.episode_faults.clone()?;
-        match self.fault_selection {
-            Some(selection) if selection.to_released() == released => Some(selection),
-            _ => Some(released.into()),
-        }
-    }
-
     /// Sets the list of `set faults`, which replaces the older setting that left out kills.
-    pub(crate) fn set_episode_faults(&mut self, selection: Option<FaultSelection>) {
-        self.episode_faults = selection.map(FaultSelection::to_released);
-        self.fault_selection = selection;
+    pub fn set_episode_faults(&mut self, selection: Option<FaultSelection>) {
+        self.episode_faults = selection;
         self.only_stops = None;
     }
 
     /// Applies the settings that switch a single kind on or off.
-    pub(crate) fn adjust_kinds(&self, mut kinds: KindSet) -> KindSet {
+    pub fn adjust_kinds(&self, mut kinds: KindSet) -> KindSet {
         if self.only_stops == Some(true) {
-            kinds.remove(&kill::KIND);
+            kinds.remove(FaultKind::Kill);
         }
         if self.has_stalls() {
-            kinds.insert(&stalls::KIND);
+            kinds.insert(FaultKind::Stalls);
         } else {
-            kinds.remove(&stalls::KIND);
+            kinds.remove(FaultKind::Stalls);
         }
         kinds
     }
 
-    /// Returns the kinds that a stored plan with these options may inject.
-    #[doc(hidden)]
-    pub fn kinds_of_plan(&self, settings: &Settings, faults: &[PlannedFault]) -> KindSet {
-        self.kinds_of_entries(settings, &released::to_entries(faults))
-    }
-
     /// Returns the kinds that a plan may inject: those of its timed faults, or those that its episodes may use.
-    pub(crate) fn kinds_of_entries(&self, settings: &Settings, entries: &[Entry]) -> KindSet {
+    pub fn kinds_of_entries(&self, settings: &Settings, entries: &[Entry]) -> KindSet {
         let bases = KindSet::bases_of(&settings.faults);
         if !has_episodes(entries) {
             // A plan may be too short to have a fault of each family in its settings.
@@ -230,7 +209,7 @@ impl Options {
             let without_faults = bases.difference(KindSet::bases_of(&timed.families()));
             return self.adjust_kinds(without_faults).union(timed);
         }
-        self.adjust_kinds(match self.episode_selection() {
+        self.adjust_kinds(match self.episode_faults {
             Some(selection) => selection.kinds().within(&settings.faults),
             None => bases.with_included(),
         })
@@ -238,7 +217,7 @@ impl Options {
 
     /// Returns the value of `set faults`. A schedule without that line allows all kinds.
     fn faults_line(&self) -> Option<String> {
-        let selection = self.episode_selection()?;
+        let selection = self.episode_faults?;
         if selection.named.is_empty() && selection.excluded.is_empty() {
             return None;
         }
@@ -246,26 +225,26 @@ impl Options {
     }
 
     /// Returns the operation timeout in real time.
-    pub(crate) fn real_op_timeout(&self, settings: &Settings) -> Duration {
+    pub fn real_op_timeout(&self, settings: &Settings) -> Duration {
         self.speed().shorten(Duration::from_millis(settings.op_timeout_ms), OP_TIMEOUT_FLOOR)
     }
 
     /// Returns the failover time that was given, in real time.
-    pub(crate) fn real_failover(&self) -> Option<Duration> {
+    pub fn real_failover(&self) -> Option<Duration> {
         self.failover.map(|time| self.speed().to_real(time))
     }
 
     /// Whether drawn faults are episodes.
-    pub(crate) fn runs_episodes(&self) -> bool {
+    pub fn runs_episodes(&self) -> bool {
         self.is_aimed() && !self.has_uniform_nemesis()
     }
 
-    pub(crate) fn varies(&self, variation: Variation) -> bool {
+    pub fn varies(&self, variation: Variation) -> bool {
         self.vary.contains(&variation) || self.vary.contains(&Variation::All)
     }
 
     /// Returns the mix of operations in effect.
-    pub(crate) fn mix(&self, settings: &Settings) -> Mix {
+    pub fn mix(&self, settings: &Settings) -> Mix {
         match self.mix {
             Some(mix) => mix,
             None if self.varies(Variation::Workload) => Mix::of_seed(settings.seed),
@@ -274,14 +253,14 @@ impl Options {
     }
 
     /// Returns how often an action runs in the background. Zero means never.
-    pub(crate) fn interval_of(&self, action: &str) -> Duration {
+    pub fn interval_of(&self, action: &str) -> Duration {
         match self.action.iter().rfind(|own| own.name == action) {
             Some(own) => own.interval,
             None => self.action_interval.unwrap_or_default(),
         }
     }
 
-    pub(crate) fn has_uniform_nemesis(&self) -> bool {
+    pub fn has_uniform_nemesis(&self) -> bool {
         self.nemesis == ["uniform"]
     }
 
@@ -292,7 +271,6 @@ impl Options {
     }
 
     /// Returns the text of a schedule with these options. Placeholders of the workload and the time are left out.
-    #[doc(hidden)]
     #[must_use]
     pub fn schedule(&self, script: &dyn fmt::Display) -> String {
         let text = script.to_string();
@@ -304,7 +282,7 @@ impl Options {
     }
 
     /// Parses `set NAME VALUE`. Returns `None` if `name` is not one of these options.
-    pub(crate) fn read(name: &str, value: &str) -> Option<Result<Options, String>> {
+    pub fn read(name: &str, value: &str) -> Option<Result<Options, String>> {
         if name == "faults" {
             let selection = match value.parse::<FaultSelection>() {
                 Ok(selection) => selection,
@@ -331,7 +309,7 @@ impl Options {
     }
 
     /// Returns the values of `--set` that are in effect. The last value of a parameter wins.
-    pub(crate) fn assignments(&self) -> Vec<&str> {
+    pub fn assignments(&self) -> Vec<&str> {
         let mut assignments = Vec::<&str>::new();
         for assignment in &self.set {
             assignments.retain(|earlier| earlier.split('=').next() != assignment.split('=').next());

@@ -110,7 +110,7 @@ impl Overrides {
     }
 
     /// Parses `set NAME VALUE`.
-    pub(crate) fn read(name: &str, value: &str) -> Result<Overrides, String> {
+    pub fn read(name: &str, value: &str) -> Result<Overrides, String> {
         parse_flag::<Line>(name, value).map(|line| line.overrides)
     }
 }

@@ -5,8 +5,7 @@ use std::str::FromStr;
 
 use super::lexer::unquoted;
 use super::names::check_allowed;
-use super::released::to_planned;
-use super::{Entry, NodeNames, Options, Overrides, PlannedFault, SyntaxError, Words};
+use super::{Entry, NodeNames, Options, Overrides, SyntaxError, Words};
 use crate::secrets;
 use crate::system::Capabilities;
 use crate::text::one_line;
@@ -21,7 +20,7 @@ pub struct Script {
     /// The values of the `set` lines.
     pub asked: Overrides,
     /// The faults, by ascending time.
-    pub faults: Vec<PlannedFault>,
+    pub faults: Vec<Entry>,
 }
 
 /// An invalid line of a schedule.
@@ -51,12 +50,12 @@ impl ScriptError {
     }
 
     /// Returns whether the line is malformed, as opposed to one that the system does not allow.
-    pub(crate) fn is_of_syntax(&self) -> bool {
+    pub fn is_of_syntax(&self) -> bool {
         self.reason.is_some()
     }
 
     /// Returns the message without the number of the line or the word.
-    pub(crate) fn without_position(&self) -> &str {
+    pub fn without_position(&self) -> &str {
         self.reason.as_ref().unwrap_or(&self.message)
     }
 }
@@ -76,7 +75,7 @@ impl Script {
     /// The first invalid line.
     pub fn with_options(text: &str) -> Result<(Script, Options), ScriptError> {
         let parsed = ParsedSchedule::read(text, Some(&Capabilities::default()))?;
-        Ok((Script { asked: parsed.overrides, faults: to_planned(&parsed.entries) }, parsed.options))
+        Ok((Script { asked: parsed.overrides, faults: parsed.entries }, parsed.options))
     }
 }
 
@@ -92,17 +91,17 @@ impl fmt::Display for Script {
 
 /// The contents of a schedule file.
 #[derive(Default)]
-pub(crate) struct ParsedSchedule {
-    pub(crate) overrides: Overrides,
-    pub(crate) options: Options,
+pub struct ParsedSchedule {
+    pub overrides: Overrides,
+    pub options: Options,
     /// By ascending time.
-    pub(crate) entries: Vec<Entry>,
+    pub entries: Vec<Entry>,
 }
 
 impl ParsedSchedule {
     /// Parses a schedule whose faults may use the names of a system. Without a system it parses only the `set` lines,
     /// which say what the system is.
-    pub(crate) fn read(text: &str, system: Option<&Capabilities>) -> Result<ParsedSchedule, ScriptError> {
+    pub fn read(text: &str, system: Option<&Capabilities>) -> Result<ParsedSchedule, ScriptError> {
         let mut parsed = ParsedSchedule::default();
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         for (number, line) in (1..).zip(text.lines()) {
@@ -134,7 +133,7 @@ impl ParsedSchedule {
 }
 
 /// Parses the line with this number, which is no setting.
-pub(crate) fn read_entry(number: usize, line: &str, system: &Capabilities) -> Result<Entry, ScriptError> {
+pub fn read_entry(number: usize, line: &str, system: &Capabilities) -> Result<Entry, ScriptError> {
     // A name never changes the meaning of a line that is valid without names.
     let error = match Entry::read(&mut Words::of(line)) {
         Ok(entry) => return Ok(entry),

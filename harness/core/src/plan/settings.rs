@@ -7,13 +7,12 @@ use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, FaultKind};
+use crate::failure::{SettingsError, invalid};
 use crate::lab::disk::Disks;
 use crate::text::write_name;
 
 /// The largest cluster. On one machine, more processes would measure the scheduler rather than the cluster.
 pub const NODES_MAX: u32 = 15;
-/// The fewest voters after a removal. With fewer, a majority is all of them and no failure is tolerated.
-pub const VOTERS_MIN: u32 = 3;
 /// The most clients. Each has a thread.
 pub const CLIENTS_MAX: u32 = 256;
 /// The highest total rate per second that the recorder sustains with one write(2) per event.
@@ -47,6 +46,7 @@ pub struct Settings {
     #[serde(deserialize_with = "kind_or_placeholder")]
     pub workload: WorkloadKind,
     /// The fault kinds, sorted and without duplicates.
+    #[serde(deserialize_with = "super::stored::read_families")]
     pub faults: Vec<FaultKind>,
     /// Operations per second over all clients.
     pub rate: u32,
@@ -115,20 +115,18 @@ impl WorkloadKind {
     pub const PLACEHOLDER: WorkloadKind = WorkloadKind::Mixed;
 
     /// Whether it is one of Maelstrom's workloads.
-    #[doc(hidden)]
     pub fn is_of_maelstrom(self) -> bool {
         use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
         !matches!(self, Register | Append | Cas | Bank | Mixed | ListAppend)
     }
 
     /// Whether it is checked against `--consistency-models`.
-    #[doc(hidden)]
     pub fn has_isolation_levels(self) -> bool {
         matches!(self, Self::ListAppend | Self::TxnListAppend | Self::TxnRwRegister)
     }
 
     /// Whether it is checked for linearizability.
-    pub(crate) fn is_linearizable(self) -> bool {
+    pub fn is_linearizable(self) -> bool {
         self == Self::LinKv || !(self.is_of_maelstrom() || self.has_isolation_levels())
     }
 }
@@ -143,14 +141,6 @@ pub enum ReadLevel {
     Follower,
     /// Served from the local state of any node: a negative control that the checker must reject.
     Stale,
-}
-
-/// An invalid setting.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{message}\nhint: {hint}")]
-pub struct SettingsError {
-    message: String,
-    hint: String,
 }
 
 impl Settings {
@@ -206,7 +196,7 @@ impl Settings {
     }
 
     /// Like [`Settings::disks`], for a plan whose triggers may need the simulated disk too.
-    pub(crate) fn disks_for(&self, entries: &[Entry]) -> Disks {
+    pub fn disks_for(&self, entries: &[Entry]) -> Disks {
         if entries.iter().any(Entry::watches_disks) { Disks::Forgetting } else { self.disks() }
     }
 
@@ -229,10 +219,6 @@ fn within(flag: &str, value: u64, low: u64, high: u64) -> Result<(), SettingsErr
         return Ok(());
     }
     invalid(format!("{flag} {value} is out of range"), format!("from {low} to {high}"))
-}
-
-pub(super) fn invalid<T>(message: impl Into<String>, hint: impl Into<String>) -> Result<T, SettingsError> {
-    Err(SettingsError { message: message.into(), hint: hint.into() })
 }
 
 impl fmt::Display for WorkloadKind {

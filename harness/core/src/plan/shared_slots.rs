@@ -6,9 +6,10 @@
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
 
-use super::kind::Draw;
+use super::Definition;
+use super::definition::Draw;
 use super::slot::GAP_MS;
-use super::{Entry, Item, Kind, KindSet, Settings, TypedFault};
+use super::{Entry, Fault, FaultKind, Item, KindSet, Settings};
 use crate::rng::{Stream, derive, generator};
 use crate::system::NodeRole;
 
@@ -16,14 +17,14 @@ use crate::system::NodeRole;
 const SHORT_FAULT_MS: u64 = GAP_MS * 3 / 4;
 
 /// Deals the slots of each family out to its members in `kinds`, in turn.
-pub(crate) fn share_slots(entries: &mut Vec<Entry>, kinds: KindSet, settings: &Settings, roles: &[NodeRole]) {
+pub fn share_slots(entries: &mut Vec<Entry>, kinds: KindSet, settings: &Settings, roles: &[NodeRole]) {
     let mut rng = generator(derive(settings.seed, Stream::Episodes), Stream::Faults);
     for &family in &settings.faults {
-        let members: Vec<&Kind> = kinds.iter().filter(|kind| kind.family == family).collect();
-        if members.is_empty() || members == [family.base()] {
+        let members: Vec<FaultKind> = kinds.iter().filter(|kind| kind.family() == family).collect();
+        if members.is_empty() || members == [family] {
             continue;
         }
-        let is_slot = |entry: &mut Entry| entry.fault().is_some_and(|fault| fault.kind.family == family);
+        let is_slot = |entry: &mut Entry| entry.fault().is_some_and(|fault| fault.kind.family() == family);
         let mut slots: Vec<Entry> = entries.extract_if(.., is_slot).collect();
         split_last(&mut slots, members.len());
         for (slot, kind) in slots.iter_mut().zip(members.into_iter().cycle()) {
@@ -55,9 +56,9 @@ fn split_last(slots: &mut Vec<Entry>, count: usize) {
 }
 
 /// Draws a fault on one of the roles that suit its kind. Returns `None` for a base kind, whose fault is in the slot.
-fn draw(kind: &Kind, settings: &Settings, roles: &[NodeRole], rng: &mut Pcg64Mcg) -> Option<TypedFault> {
-    let episode = kind.episode.as_ref()?;
-    let suitable: Vec<&NodeRole> = roles.iter().filter(|role| kind.can_attack(role)).collect();
+fn draw(kind: FaultKind, settings: &Settings, roles: &[NodeRole], rng: &mut Pcg64Mcg) -> Option<Fault> {
+    let episode = Definition::of(kind).episode.as_ref()?;
+    let suitable: Vec<&NodeRole> = roles.iter().filter(|role| crate::plan::can_attack(kind, role)).collect();
     let role = suitable.choose(rng)?;
     let mut nodes = role.nodes.clone();
     nodes.shuffle(rng);

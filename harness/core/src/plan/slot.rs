@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
-use super::{Fault, Moment, Part, PlannedFault, Settings, Victims};
+use super::{Entry, Fault, Moment, Part, Settings, Victims};
 use crate::lab::Shape;
 use crate::node_id::NodeId;
 
@@ -103,7 +103,7 @@ pub(super) fn draw_variants<T: Copy>(
     mut variants: Vec<T>,
     mut rng: Pcg64Mcg,
     fault: impl Fn(Victims, T) -> Fault,
-) -> Vec<PlannedFault> {
+) -> Vec<Entry> {
     variants.shuffle(&mut rng);
     let mut choices = victim_choices(count);
     choices.shuffle(&mut rng);
@@ -111,7 +111,7 @@ pub(super) fn draw_variants<T: Copy>(
     let mut faults = Vec::new();
     for (((at_ms, for_ms), choice), &variant) in times.into_iter().zip(choices).zip(variants.iter().cycle()) {
         let victims = choose(choice, shuffled_nodes(settings, &mut rng));
-        faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault: fault(victims, variant) });
+        faults.push(Entry::timed(at_ms, for_ms, fault(victims, variant)));
     }
     faults
 }

@@ -4,9 +4,9 @@
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::generate::{draw, spare};
+use super::generate::{draw, sort, spare};
 use super::slot::times;
-use super::{FaultKind, PlannedFault, Role, Settings, Victims};
+use super::{Entry, FaultKind, Role, Settings, Victims};
 use crate::rng::{Stream, generator};
 
 /// The intervals between faults of one kind. The seed selects one.
@@ -18,7 +18,7 @@ const TARGETS: [Role; 5] = [Role::Leader, Role::Follower, Role::Minority, Role::
 
 /// Generates the seed's faults from a subset of the kinds in `settings`.
 #[must_use]
-pub fn swarm(settings: &Settings) -> Vec<PlannedFault> {
+pub fn swarm(settings: &Settings) -> Vec<Entry> {
     let mut rng = generator(settings.seed, Stream::Swarm);
     let mut kinds = settings.faults.clone();
     kinds.shuffle(&mut rng);
@@ -32,20 +32,21 @@ pub fn swarm(settings: &Settings) -> Vec<PlannedFault> {
         let target = *TARGETS.choose(&mut rng).expect("the list is not empty");
         let count = usize::try_from((settings.time_ms / every_ms).max(1)).expect("a day has few faults");
         let seed = rng.random();
-        let drawn = draw(&Settings { seed, faults: vec![kind], ..settings.clone() }).faults;
+        let drawn = draw(&Settings { seed, faults: vec![kind], ..settings.clone() }).entries;
         let times = times(settings.time_ms, count, &mut rng);
         for (mut planned, (at_ms, for_ms)) in drawn.into_iter().cycle().zip(times) {
-            (planned.at_ms, planned.for_ms) = (at_ms, for_ms / shorter);
+            planned.at_ms = at_ms;
+            planned.for_ms = for_ms / shorter;
             if matches!(kind, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
                 && rng.random_range(0..3) > 0
-                && let Some(victims) = planned.fault.victims_mut()
+                && let Some(victims) = planned.fault_mut().and_then(|fault| fault.victims.as_mut())
             {
                 *victims = Victims::Role { role: target, otherwise: victims.named().to_vec() };
             }
             faults.push(planned);
         }
     }
-    faults.sort_by_key(|planned| (planned.at_ms, planned.fault.kind()));
+    sort(&mut faults);
     spare(&mut faults, settings.nodes as usize);
     faults
 }

@@ -1,6 +1,19 @@
 //! Tests of plan generation and of the schedule syntax.
 
+use super::faults::packets::Packets;
+use super::faults::partition::Sides;
+use super::generate::stopped_by;
 use super::*;
+use crate::lab::Shape;
+use crate::lab::disk::Loss;
+
+fn fault(entry: &Entry) -> &Fault {
+    entry.fault().expect("a uniform plan has no episodes")
+}
+
+fn check_written(entries: &[Entry], settings: &Settings) -> Result<(), SettingsError> {
+    validate::check_nodes(entries, settings, &settings.node_ids())
+}
 
 fn settings(seed: u64, nodes: u32, time_ms: u64) -> Settings {
     Settings {
@@ -9,7 +22,7 @@ fn settings(seed: u64, nodes: u32, time_ms: u64) -> Settings {
         clients: 10,
         time_ms,
         workload: WorkloadKind::Register,
-        faults: FaultKind::ALL.to_vec(),
+        faults: FaultKind::families().collect::<Vec<_>>(),
         rate: 1_000,
         keys: 5,
         read_level: ReadLevel::Linearizable,
@@ -24,7 +37,7 @@ fn settings(seed: u64, nodes: u32, time_ms: u64) -> Settings {
 fn the_seed_determines_the_plan() {
     let plan = draw(&settings(42, 5, 30_000));
     assert_eq!(plan, draw(&settings(42, 5, 30_000)));
-    assert_ne!(plan.faults, draw(&settings(43, 5, 30_000)).faults);
+    assert_ne!(plan.entries, draw(&settings(43, 5, 30_000)).entries);
     let text = serde_json::to_string(&plan).expect("plans serialise");
     assert_eq!(serde_json::from_str::<Plan>(&text).expect("plans deserialize"), plan);
 }
@@ -33,12 +46,12 @@ fn the_seed_determines_the_plan() {
 fn the_default_run_has_more_than_five_of_each_kind() {
     for seed in 0..200 {
         let plan = draw(&settings(seed, 5, 30_000));
-        for kind in FaultKind::ALL {
+        for kind in FaultKind::families() {
             assert!(plan.count(kind) >= 5, "seed {seed}: {} {kind}s", plan.count(kind));
         }
-        for planned in &plan.faults {
+        for planned in &plan.entries {
             let lasts = (1_000..=3_000).contains(&planned.for_ms);
-            assert!(lasts || planned.fault.is_moment(), "seed {seed}: {planned}");
+            assert!(lasts || fault(planned).is_instant(), "seed {seed}: {planned}");
         }
     }
 }
@@ -49,16 +62,16 @@ fn faults_end_in_time_and_never_overlap_within_a_kind() {
         for (nodes, time_ms) in [(1, 1_000), (1, 30_000), (2, 30_000), (3, 12_345), (5, 30_000), (7, 90_000)]
         {
             let mut requested = settings(seed, nodes, time_ms);
-            requested.faults.retain(|kind| kind.unsupported(nodes, 2).is_none());
+            requested.faults.retain(|kind| FaultSupport::of(nodes, 2).obstacle(*kind, true).is_none());
             let plan = draw(&requested);
-            assert!(plan.faults.is_sorted_by_key(|planned| planned.at_ms), "seed {seed}");
+            assert!(plan.entries.is_sorted_by_key(|planned| planned.at_ms), "seed {seed}");
             for kind in &requested.faults {
                 assert!(plan.count(*kind) >= 1, "seed {seed}, {nodes} nodes: no {kind}");
                 let mut free_ms = 0;
-                for planned in plan.faults.iter().filter(|planned| planned.fault.kind() == *kind) {
+                for planned in plan.entries.iter().filter(|planned| fault(planned).kind == *kind) {
                     assert!(planned.at_ms >= free_ms, "seed {seed}: {planned} begins before {free_ms}");
-                    let is_moment = planned.for_ms == 0;
-                    assert_eq!(is_moment, planned.fault.is_moment(), "seed {seed}: {planned}");
+                    let is_instant = planned.for_ms == 0;
+                    assert_eq!(is_instant, fault(planned).is_instant(), "seed {seed}: {planned}");
                     free_ms = planned.until_ms();
                 }
                 assert!(free_ms <= time_ms, "seed {seed}: {kind} until {free_ms} of {time_ms}");
@@ -74,10 +87,10 @@ fn at_least_one_node_always_runs() {
             let plan = draw(&settings(seed, nodes, 60_000));
             for at_ms in (0..60_000).step_by(50) {
                 let hit: usize = plan
-                    .faults
+                    .entries
                     .iter()
                     .filter(|planned| (planned.at_ms..planned.until_ms()).contains(&at_ms))
-                    .filter_map(|planned| planned.victims().map(|victims| victims.count(nodes as usize)))
+                    .filter_map(|planned| stopped_by(planned).map(|victims| victims.count(nodes as usize)))
                     .sum();
                 assert!(hit < nodes as usize, "seed {seed}: {hit} of {nodes} nodes at {at_ms} ms");
             }
@@ -88,58 +101,54 @@ fn at_least_one_node_always_runs() {
 #[test]
 fn leaders_and_majorities_are_hit_too_and_kinds_overlap() {
     let plans: Vec<Plan> = (0..20).map(|seed| draw(&settings(seed, 5, 30_000))).collect();
-    let faults = || plans.iter().flat_map(|plan| &plan.faults);
-    assert!(faults().any(|planned| matches!(planned.victims(), Some(Victims::Role { .. }))));
-    assert!(faults().any(|planned| planned.victims().is_some_and(|victims| victims.count(5) == 3)));
-    assert!(faults().filter(|planned| planned.victims().is_some_and(|v| v.count(5) == 1)).count() > 100);
+    let faults = || plans.iter().flat_map(|plan| &plan.entries);
+    assert!(faults().any(|planned| matches!(stopped_by(planned), Some(Victims::Role { .. }))));
+    assert!(faults().any(|planned| stopped_by(planned).is_some_and(|victims| victims.count(5) == 3)));
+    assert!(faults().filter(|planned| stopped_by(planned).is_some_and(|v| v.count(5) == 1)).count() > 100);
     let overlap =
-        plans.iter().any(|plan| plan.faults.windows(2).any(|pair| pair[1].at_ms < pair[0].until_ms()));
+        plans.iter().any(|plan| plan.entries.windows(2).any(|pair| pair[1].at_ms < pair[0].until_ms()));
     assert!(overlap, "no faults overlap in twenty plans");
     for shape in Shape::ALL {
-        let drawn =
-            faults().any(|planned| matches!(planned.fault, Fault::Partition { shape: s, .. } if s == shape));
+        let drawn = faults().any(|planned| fault(planned).parameters() == Some(&shape));
         assert!(drawn, "{shape} was never drawn");
     }
 }
 
 #[test]
 fn membership_changes_keep_three_voters() {
+    let leaves = |planned: &Entry| {
+        fault(planned).kind == FaultKind::Members
+            && matches!(fault(planned).victims, Some(Victims::Role { role: Role::Leader, .. }))
+    };
     for seed in 0..50 {
         for nodes in [3, 4, 5, 15] {
             let plan = draw(&settings(seed, nodes, 30_000));
             let (mut joined, mut left, mut leader_left) = (0, 0, 0);
-            for planned in &plan.faults {
-                match &planned.fault {
-                    Fault::Members { change: MembersChange::Joins(node) } => {
+            for planned in &plan.entries {
+                let fault = fault(planned);
+                match fault.parameters() {
+                    Some(AdminChange::Add { node }) => {
                         assert_eq!((Some(*node), node.0), (plan.settings.spare(), nodes + 1));
                         joined += 1;
                     }
-                    Fault::Members { change: MembersChange::Leaves(victims) } => {
-                        assert_eq!(victims.count(nodes as usize), 1, "three voters stay");
-                        leader_left +=
-                            usize::from(matches!(victims, Victims::Role { role: Role::Leader, .. }));
+                    Some(AdminChange::Remove) => {
+                        assert_eq!(fault.victims_or_empty().count(nodes as usize), 1, "three voters stay");
+                        leader_left += usize::from(leaves(planned));
                         left += 1;
                     }
-                    Fault::Transfer { order } => assert_eq!(order.len(), nodes as usize),
-                    Fault::MoveShards { shard, steps } | Fault::KillMover { shard, steps, .. } => {
+                    Some(AdminChange::Transfer { order }) => assert_eq!(order.len(), nodes as usize),
+                    Some(
+                        AdminChange::MoveShard { shard, steps } | AdminChange::KillMover { shard, steps, .. },
+                    ) => {
                         assert!(*shard < plan.settings.shards && *steps > 0, "{planned}");
                     }
-                    Fault::JoinLeave { group } => assert!((1..=plan.settings.groups).contains(group)),
-                    Fault::Packets { treatment: impairment, .. } => {
-                        assert!(!impairment.is_none(), "{planned}");
-                    }
-                    Fault::Kill { .. }
-                    | Fault::Pause { .. }
-                    | Fault::Clocks { .. }
-                    | Fault::Resources { .. }
-                    | Fault::Partition { .. }
-                    | Fault::Power { .. }
-                    | Fault::Disk { .. }
-                    | Fault::Damage { .. } => {}
-                    Fault::Cut { .. } | Fault::Episode { .. } => {
-                        panic!("{planned} is not part of uniform plans")
-                    }
+                    Some(AdminChange::Leave { group }) => assert!((1..=plan.settings.groups).contains(group)),
+                    None => {}
                 }
+                if let Some(Packets { impairment, .. }) = fault.parameters() {
+                    assert!(!impairment.is_none(), "{planned}");
+                }
+                assert!(fault.parameters::<Sides>().is_none(), "{planned} is not part of uniform plans");
             }
             assert_eq!(joined + left, plan.count(FaultKind::Members));
             assert!(
@@ -149,13 +158,7 @@ fn membership_changes_keep_three_voters() {
             assert!(leader_left <= left);
         }
     }
-    let leaves = |planned: &PlannedFault| {
-        matches!(
-            planned.fault,
-            Fault::Members { change: MembersChange::Leaves(Victims::Role { role: Role::Leader, .. }) }
-        )
-    };
-    let drawn = (0..20).any(|seed| draw(&settings(seed, 5, 30_000)).faults.iter().any(leaves));
+    let drawn = (0..20).any(|seed| draw(&settings(seed, 5, 30_000)).entries.iter().any(leaves));
     assert!(drawn, "no leader leaves in twenty plans");
 }
 
@@ -163,9 +166,9 @@ fn membership_changes_keep_three_voters() {
 fn the_first_power_failure_loses_all_unsynced_data_on_every_node() {
     for seed in 0..50 {
         let plan = draw(&settings(seed, 5, 30_000));
-        let mut losses = plan.faults.iter().filter_map(|planned| match &planned.fault {
-            Fault::Power { victims, loss } => Some((victims.count(5), loss.keep_percent)),
-            _ => None,
+        let mut losses = plan.entries.iter().filter_map(|planned| {
+            let loss: &Loss = fault(planned).parameters()?;
+            Some((fault(planned).victims_or_empty().count(5), loss.keep_percent))
         });
         assert_eq!(losses.next(), Some((5, 0)), "seed {seed}");
         assert!(losses.any(|(count, keep_percent)| count < 5 && keep_percent > 0), "seed {seed}");
@@ -177,8 +180,8 @@ fn admin_faults_do_not_change_the_other_faults_of_a_seed() {
     let all = draw(&settings(42, 5, 30_000));
     let mut fewer = settings(42, 5, 30_000);
     fewer.faults.retain(|kind| !kind.is_change());
-    let of_others = all.faults.into_iter().filter(|planned| !planned.fault.kind().is_change());
-    assert_eq!(of_others.collect::<Vec<_>>(), draw(&fewer).faults);
+    let of_others = all.entries.into_iter().filter(|planned| !fault(planned).kind.is_change());
+    assert_eq!(of_others.collect::<Vec<_>>(), draw(&fewer).entries);
 }
 
 #[test]
@@ -186,33 +189,34 @@ fn packet_faults_do_not_change_the_other_faults_of_a_seed() {
     let all = draw(&settings(42, 5, 30_000));
     let mut fewer = settings(42, 5, 30_000);
     fewer.faults.retain(|kind| *kind != FaultKind::Packets);
-    let others = all.faults.into_iter().filter(|planned| planned.fault.kind() != FaultKind::Packets);
-    assert_eq!(others.collect::<Vec<_>>(), draw(&fewer).faults);
+    let others = all.entries.into_iter().filter(|planned| fault(planned).kind != FaultKind::Packets);
+    assert_eq!(others.collect::<Vec<_>>(), draw(&fewer).entries);
 }
 
 #[test]
 fn fault_sets_are_read_and_resolved() {
-    assert_eq!("all".parse(), Ok(FaultSet::All));
-    assert_eq!("none".parse(), Ok(FaultSet::Named(vec![])));
-    assert_eq!("pause,kill,pause".parse(), Ok(FaultSet::Named(vec![FaultKind::Kill, FaultKind::Pause])));
-    let message = "kill,fire".parse::<FaultSet>().expect_err("an unknown fault").to_string();
+    assert_eq!("all".parse(), Ok(FaultSelection::ALL));
+    assert_eq!("none".parse(), Ok(FaultSelection::of([])));
+    assert_eq!("pause,kill,pause".parse(), Ok(FaultSelection::of([FaultKind::Kill, FaultKind::Pause])));
+    let message = "kill,fire".parse::<FaultSelection>().expect_err("an unknown fault").to_string();
     assert!(message.contains("`fire`") && message.contains("hint:"), "{message}");
-    let message = "kill,sync-stall".parse::<FaultSet>().expect_err("part of another kind").to_string();
-    assert!(message.contains("--faults disk"), "{message}");
-    let (kinds, left_out) =
-        FaultSet::All.resolve(&Capabilities::of(1, 1)).expect("`all` skips unsupported kinds");
+    let all_on = |nodes| {
+        let available = FaultSupport::of(nodes, 1).resolve(FaultSelection::ALL, true);
+        let available = available.expect("`all` skips unsupported kinds");
+        (available.kinds.families(), available.left_out)
+    };
+    let (kinds, left_out) = all_on(1);
     assert_eq!(kinds, [FaultKind::Kill, FaultKind::Pause]);
     assert_eq!(left_out[0], (FaultKind::Partition, "one node has no links".to_owned()));
     assert_eq!(left_out.len(), 9, "admin faults need a larger cluster: {left_out:?}");
-    let (kinds, left_out) =
-        FaultSet::All.resolve(&Capabilities::of(2, 1)).expect("`all` skips unsupported kinds");
+    let (kinds, left_out) = all_on(2);
     use FaultKind::{Disk, Kill, Packets, Partition, Pause, Power, Transfer};
     assert_eq!(kinds, [Kill, Pause, Partition, Transfer, Packets, Power, Disk]);
     assert_eq!(left_out[0], (FaultKind::Members, "three voters always stay".to_owned()));
     let others = Vec::from_iter(left_out[1..].iter().map(|(kind, _)| *kind));
     assert_eq!(others, [FaultKind::Clocks, FaultKind::Resources, FaultKind::Damage]);
     assert!(
-        FaultSet::Named(vec![FaultKind::Partition]).resolve(&Capabilities::of(1, 1)).is_err(),
+        FaultSupport::of(1, 1).resolve(FaultSelection::of([FaultKind::Partition]), true).is_err(),
         "a named kind is required"
     );
 }
@@ -247,8 +251,8 @@ fn a_printed_plan_is_a_valid_schedule() {
     let plan = draw(&settings(42, 5, 30_000));
     let text = plan.to_string();
     let script: Script = text.parse().unwrap_or_else(|error| panic!("{error}\n{text}"));
-    assert_eq!(script.faults, plan.faults, "{text}");
-    assert_eq!(script.asked.settings(0, kinds(&script.faults)), plan.settings, "{text}");
+    assert_eq!(script.faults, plan.entries, "{text}");
+    assert_eq!(script.asked.settings(0, timed_families(&script.faults)), plan.settings, "{text}");
     assert!(
         text.contains(
             "84 faults: 6 kills, 6 pauses, 6 partitions, 6 membership changes, 6 transfers, 6 shard migrations, \
@@ -263,8 +267,7 @@ fn a_printed_plan_is_a_valid_schedule() {
 #[test]
 fn a_late_fault_is_recorded_with_its_actual_duration() {
     let check = |text: &str, at_ms: u64, expected: &str| {
-        let planned =
-            PlannedFault::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let planned = Entry::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
         assert_eq!(planned.as_executed(at_ms, 7).to_string(), expected);
     };
     check("1.000 kill n1 for 2.000", 1_000, "1.000 on answer 7: kill n1 for 2.000");
@@ -278,9 +281,9 @@ fn a_late_fault_is_recorded_with_its_actual_duration() {
 #[test]
 fn every_generated_fault_round_trips() {
     for seed in 0..50 {
-        for planned in draw(&settings(seed, 5, 60_000)).faults {
+        for planned in draw(&settings(seed, 5, 60_000)).entries {
             let text = planned.to_string();
-            let read = PlannedFault::read(&mut Words::of(&text));
+            let read = Entry::read(&mut Words::of(&text));
             assert_eq!(read.unwrap_or_else(|error| panic!("{text}: {error}")), planned, "{text}");
         }
     }
@@ -298,7 +301,7 @@ fn old_spellings_parse_to_the_same_fault_and_stay_in_json() {
         let fault = read(old);
         assert_eq!(fault, read(new));
         assert_eq!(fault.to_string(), new);
-        let stored = serde_json::to_string(&fault).expect("a fault is plain data");
+        let stored = serde_json::to_string(&Entry::timed(0, 0, fault)).expect("a fault is plain data");
         assert!(stored.contains(json), "{stored}");
     }
 }
@@ -313,7 +316,7 @@ fn syntax_errors_suggest_only_the_new_spellings() {
 
 #[test]
 fn handwritten_faults_are_parsed_and_errors_name_the_word() {
-    let read = |text: &str| PlannedFault::read(&mut Words::of(text));
+    let read = |text: &str| Entry::read(&mut Words::of(text));
     for text in [
         "1.000 kill leader for 2.000",
         "1.000 pause minority n3 for 0.500",
@@ -393,18 +396,17 @@ fn swarms_vary_by_seed_and_leave_a_node_running() {
         let faults = swarm(&requested);
         assert_eq!(faults, swarm(&requested), "seed {seed}");
         assert!(!faults.is_empty() && check_written(&faults, &requested).is_ok(), "seed {seed}");
-        let present = kinds(&faults);
+        let present = timed_families(&faults);
         without += requested.faults.len() - present.len();
         counts.insert(faults.len());
         for kind in present {
-            let of_kind: Vec<_> = faults.iter().filter(|planned| planned.fault.kind() == kind).collect();
+            let of_kind: Vec<_> = faults.iter().filter(|planned| fault(planned).kind == kind).collect();
             assert!(of_kind.windows(2).all(|pair| pair[0].until_ms() < pair[1].at_ms), "seed {seed}: {kind}");
         }
         for at_ms in (0..30_000).step_by(100) {
             let in_force =
                 faults.iter().filter(|planned| (planned.at_ms..planned.until_ms()).contains(&at_ms));
-            let hit: usize =
-                in_force.filter_map(|planned| planned.victims()).map(|victims| victims.count(5)).sum();
+            let hit: usize = in_force.filter_map(stopped_by).map(|victims| victims.count(5)).sum();
             assert!(hit < 5, "seed {seed}: {hit} of 5 nodes at {at_ms} ms");
         }
     }
@@ -422,7 +424,7 @@ fn a_rescaled_schedule_means_the_same_to_the_nodes() {
     ] {
         let mut script: Script = before.parse().unwrap();
         let [from, to] = [from, to].map(|factor| crate::lab::clocks::Speed::new(factor).unwrap());
-        released::rescale(&mut script.faults, script.asked.time.as_mut(), from, to);
+        timing::rescale(&mut script.faults, script.asked.time.as_mut(), from, to);
         assert_eq!(script, after.parse().unwrap(), "{before}");
     }
 }

@@ -24,24 +24,24 @@ impl fmt::Display for Plan {
             let nodes = counted(settings.nodes as usize, "node");
             return write!(f, "seed {}: scenario {scenario}, {nodes}", settings.seed);
         }
-        let entries = self.entries();
+        let entries = &self.entries;
         write!(f, "{}", Overrides::of(settings))?;
-        for entry in &entries {
+        for entry in entries {
             writeln!(f, "{entry}")?;
         }
-        if has_episodes(&entries) {
+        if has_episodes(entries) {
             return write!(f, "# episodes run in order until the time is over");
         }
         // The kinds that any cluster can have are listed even if the plan lacks them.
-        let general = KindSet::all().filter(|kind| kind.is_base() && !kind.family.is_of_groups());
+        let general = KindSet::all().filter(|kind| kind.is_base() && !kind.family().is_of_groups());
         let mut counts = Vec::new();
-        for kind in general.union(kinds_of(&entries)).iter() {
+        for kind in general.union(kinds_of(entries)).iter() {
             let faults = entries.iter().filter_map(Entry::fault);
             counts.push(kind.counted(faults.filter(|fault| fault.kind == kind).count()));
         }
         let last_ms = entries.iter().map(Entry::until_ms).max().unwrap_or(0);
-        write!(f, "# {} faults: {}", self.faults.len(), counts.join(", "))?;
-        match self.faults.len() {
+        write!(f, "# {} faults: {}", entries.len(), counts.join(", "))?;
+        match entries.len() {
             0 => Ok(()),
             _ => write!(f, "; all undone by {}", seconds(last_ms)),
         }

@@ -14,13 +14,13 @@ const ROUND_MS_MIN: u64 = 250;
 const REPEATED_MAX: u64 = 100_000;
 
 /// Returns the length of one round of entries that are repeated.
-pub(super) fn round_ms(entries: &[Entry]) -> u64 {
+pub fn round_ms(entries: &[Entry]) -> u64 {
     let pause_ms = if has_episodes(entries) { 0 } else { RECOVERY_MS };
     (entries.iter().map(Entry::until_ms).max().unwrap_or(0) + pause_ms).max(ROUND_MS_MIN)
 }
 
 /// Returns as many rounds of the entries as fit into `time_ms`, and at least one.
-pub(crate) fn repeated(entries: &[Entry], time_ms: u64) -> Vec<Entry> {
+pub fn repeated(entries: &[Entry], time_ms: u64) -> Vec<Entry> {
     let round_ms = round_ms(entries);
     let rounds = (time_ms / round_ms).min(REPEATED_MAX / entries.len().max(1) as u64);
     let mut repeated = entries.to_vec();
@@ -37,7 +37,7 @@ pub(crate) fn repeated(entries: &[Entry], time_ms: u64) -> Vec<Entry> {
 }
 
 /// Converts the entries and the time of a schedule to another speed, so that they mean the same on the nodes' clocks.
-pub(crate) fn rescale(entries: &mut [Entry], time: Option<&mut Duration>, from: Speed, to: Speed) {
+pub fn rescale(entries: &mut [Entry], time: Option<&mut Duration>, from: Speed, to: Speed) {
     if from == to {
         return;
     }

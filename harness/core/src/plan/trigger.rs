@@ -7,73 +7,53 @@ use std::fmt;
 use std::num::NonZeroU64;
 
 use ordeal_client::wire::{GroupId, Kind, NodeId};
-use serde::{Deserialize, Serialize};
 
 use super::event_trigger::{EventTrigger, names_after};
 use super::lexer::{SyntaxError, Words};
 use crate::lab::Link;
 
 /// A condition that a fault waits for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trigger {
     /// Clients have completed this many operations.
     Answered(u64),
     /// A node leads a group.
     Leads {
-        /// The node.
         node: NodeId,
-        /// The group.
         group: u32,
     },
-    /// `count` messages of a kind have crossed a link since the fault's start time. A TCP segment counts as
-    /// its first message.
-    ///
-    /// A trigger on any other event is stored here too, as its text on a link from `n0` to `n0`.
-    Passed {
-        /// The number of messages.
+    /// `count` messages of a type have crossed a link since the fault's start time. A TCP segment counts as its first
+    /// message.
+    Messages {
         count: u64,
-        /// The message type, by its name in the protocol.
         message: String,
-        /// The link.
         link: Link,
     },
-    /// A node is waiting for its `count`th sync since the fault's start time. The sync is held until the
-    /// fault has been injected.
+    /// A node is waiting for its `count`th sync since the fault's start time. The sync is held until the fault has been
+    /// injected.
     BeforeSync {
-        /// The number of the sync, from 1.
         count: u64,
-        /// The node.
         node: NodeId,
     },
-}
-
-/// A trigger of any form. The released [`Trigger`] describes the first four.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum TypedTrigger {
-    Answered(u64),
-    Leads { node: NodeId, group: u32 },
-    Messages { count: u64, message: String, link: Link },
-    BeforeSync { count: u64, node: NodeId },
     Event(EventTrigger),
 }
 
-impl TypedTrigger {
+impl Trigger {
     /// Parses a trigger, if there is one. It starts with `on`, `when`, `after` or `before`, and ends with a
     /// colon.
-    pub(super) fn read(words: &mut Words<'_>) -> Result<Option<TypedTrigger>, SyntaxError> {
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Option<Trigger>, SyntaxError> {
         let parsed = if let Some(trigger) = EventTrigger::read(words)? {
-            TypedTrigger::Event(trigger)
+            Trigger::Event(trigger)
         } else if words.take("on") {
             words
                 .must("answer")
                 .map_err(|_| words.error(&format!("one of answer, {}", names_after("on"))))?;
-            TypedTrigger::Answered(words.before_colon("the number of an answer, like 987:")?)
+            Trigger::Answered(words.before_colon("the number of an answer, like 987:")?)
         } else if words.take("when") {
             let node = words.node("", "a node like n3")?;
             words.must("leads")?;
             let GroupId(group) = words.before_colon("a group like g1:")?;
-            TypedTrigger::Leads { node, group }
+            Trigger::Leads { node, group }
         } else if words.take("after") {
             let expected = format!("a message count, like 5, or one of {}", names_after("after"));
             let count = words.read::<NonZeroU64>(&expected)?.get();
@@ -82,13 +62,13 @@ impl TypedTrigger {
             let message = message.ok_or_else(|| words.error("a message like AppendEntries"))?;
             let from = words.node("", "a node like n1")?;
             let to = words.node(":", "a node like n2:")?;
-            TypedTrigger::Messages { count, message, link: Link { from, to } }
+            Trigger::Messages { count, message, link: Link { from, to } }
         } else if words.take("before") {
             words.must("sync").map_err(|_| words.error(&format!("one of {}", names_after("before"))))?;
             let count = words.read::<NonZeroU64>("a sync number, like 3")?.get();
             words.must("of")?;
             words.has_event = true;
-            TypedTrigger::BeforeSync { count, node: words.node(":", "a node like n1:")? }
+            Trigger::BeforeSync { count, node: words.node(":", "a node like n1:")? }
         } else {
             return Ok(None);
         };
@@ -96,16 +76,16 @@ impl TypedTrigger {
     }
 }
 
-impl fmt::Display for TypedTrigger {
+impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            TypedTrigger::Answered(operations) => write!(f, "on answer {operations}:"),
-            TypedTrigger::Leads { node, group } => write!(f, "when {node} leads g{group}:"),
-            TypedTrigger::Event(trigger) => trigger.fmt(f),
-            TypedTrigger::Messages { count, message, link: Link { from, to } } => {
+            Trigger::Answered(operations) => write!(f, "on answer {operations}:"),
+            Trigger::Leads { node, group } => write!(f, "when {node} leads g{group}:"),
+            Trigger::Event(trigger) => trigger.fmt(f),
+            Trigger::Messages { count, message, link: Link { from, to } } => {
                 write!(f, "after {count} {message} {from} {to}:")
             }
-            TypedTrigger::BeforeSync { count, node } => write!(f, "before sync {count} of {node}:"),
+            Trigger::BeforeSync { count, node } => write!(f, "before sync {count} of {node}:"),
         }
     }
 }
@@ -119,11 +99,10 @@ mod tests {
         for text in
             ["on answer 987:", "when n3 leads g1:", "after 5 AppendEntries n1 n2:", "before sync 3 of n1:"]
         {
-            let read =
-                TypedTrigger::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
+            let read = Trigger::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
             assert_eq!(read.expect("a trigger").to_string(), text);
         }
-        let error = |text| TypedTrigger::read(&mut Words::of(text)).unwrap_err().to_string();
+        let error = |text| Trigger::read(&mut Words::of(text)).unwrap_err().to_string();
         assert_eq!(error("after 5 Apples n1 n2:"), "word 3: `Apples`, expected a message like AppendEntries");
         assert_eq!(error("before sync 0 of n1:"), "word 3: `0`, expected a sync number, like 3");
     }

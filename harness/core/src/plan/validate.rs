@@ -2,17 +2,13 @@
 
 use ordeal_history::display::counted;
 
-use super::settings::invalid;
-use super::typed_fault::Topology;
-use super::{Entry, Fault, MembersChange, NodeNames, Settings, SettingsError, Source, TypedTrigger};
+use super::injectable::Topology;
+use super::{AdminChange, Entry, NodeNames, Settings, SettingsError, Source, Trigger};
+use crate::failure::invalid;
 use crate::node_id::NodeId;
 
 /// Checks that the nodes and groups that faults and triggers name exist.
-pub(crate) fn check_nodes(
-    entries: &[Entry],
-    settings: &Settings,
-    cluster: &[NodeId],
-) -> Result<(), SettingsError> {
+pub fn check_nodes(entries: &[Entry], settings: &Settings, cluster: &[NodeId]) -> Result<(), SettingsError> {
     for entry in entries {
         check_trigger(entry, settings, cluster)?;
         if let Some(episode) = entry.episode() {
@@ -21,7 +17,7 @@ pub(crate) fn check_nodes(
         }
         for fault in entry.faults() {
             // Only the spare can join, and no other fault can name it.
-            if let Some(Fault::Members { change: MembersChange::Joins(node) }) = fault.variant() {
+            if let Some(&AdminChange::Add { node }) = fault.parameters() {
                 check_targets(entry, &[node], settings.spare().as_slice(), settings)?;
             }
             check_targets(entry, &fault.mentioned_nodes(), cluster, settings)?;
@@ -31,7 +27,7 @@ pub(crate) fn check_nodes(
 }
 
 /// Refuses a fault whose parameters can never work on the system, such as the number of a process that no node has.
-pub(crate) fn check_parameters(entries: &[Entry], topology: &Topology<'_>) -> Result<(), SettingsError> {
+pub fn check_parameters(entries: &[Entry], topology: &Topology<'_>) -> Result<(), SettingsError> {
     for fault in entries.iter().flat_map(Entry::faults) {
         if let Err(reason) = fault.check(topology) {
             let message =
@@ -64,16 +60,16 @@ fn check_targets(
 
 /// A trigger that names a missing node or group would never fire.
 fn check_trigger(entry: &Entry, settings: &Settings, cluster: &[NodeId]) -> Result<(), SettingsError> {
-    if let Some(TypedTrigger::Leads { group, .. }) = entry.trigger
+    if let Some(Trigger::Leads { group, .. }) = entry.trigger
         && group > settings.groups
     {
         let hint = format!("its groups are g0 to g{}", settings.groups);
         return invalid(format!("`{entry}` cannot wait for g{group}"), hint);
     }
     let mut awaited = match &entry.trigger {
-        Some(TypedTrigger::Leads { node, .. } | TypedTrigger::BeforeSync { node, .. }) => vec![*node],
-        Some(TypedTrigger::Messages { link, .. }) => vec![link.from, link.to],
-        Some(TypedTrigger::Answered(_) | TypedTrigger::Event(_)) | None => Vec::new(),
+        Some(Trigger::Leads { node, .. } | Trigger::BeforeSync { node, .. }) => vec![*node],
+        Some(Trigger::Messages { link, .. }) => vec![link.from, link.to],
+        Some(Trigger::Answered(_) | Trigger::Event(_)) | None => Vec::new(),
     };
     for trigger in entry.event_triggers() {
         if let Source::Nodes(nodes) = &trigger.source {

@@ -82,7 +82,7 @@ impl Role {
 
 impl Victims {
     /// The node of the triggering event.
-    pub(crate) const IT: Victims = Victims::Nodes(Vec::new());
+    pub const IT: Victims = Victims::Nodes(Vec::new());
 
     /// Targets the leader, or `otherwise` if there is none.
     #[must_use]

@@ -6,41 +6,41 @@
 
 use std::fmt;
 
-use super::{EventTrigger, FaultKind, Strike, SyntaxError, TypedFault, Victims, Words};
+use super::{EventTrigger, Fault, FaultKind, Strike, SyntaxError, Victims, Words};
 use crate::node_id::NodeId;
 
 /// Several times as many as a walk draws.
 const STEPS_MAX: usize = 200;
 const WAIT_PERCENT_MAX: u32 = 10_000;
 /// The simulated disk releases a held call after four seconds.
-pub(crate) const HOLD_MS_MAX: u64 = 3_000;
+pub const HOLD_MS_MAX: u64 = 3_000;
 /// The kinds of fault under which a node can go on working.
-pub(crate) const DEGRADING_KINDS: [FaultKind; 4] =
+pub const DEGRADING_KINDS: [FaultKind; 4] =
     [FaultKind::Disk, FaultKind::Packets, FaultKind::Clocks, FaultKind::Resources];
 
 /// One change to the cluster, and the wait that follows it.
-#[derive(Debug, Clone)]
-pub(crate) struct WalkStep {
-    pub(crate) verb: Verb,
-    pub(crate) node: NodeId,
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WalkStep {
+    pub verb: Verb,
+    pub node: NodeId,
     /// Whether the node led. A replay then takes the node that leads, and gives it this name for the rest of the walk.
-    pub(crate) is_leader: bool,
+    pub is_leader: bool,
     /// The fault of a `degrade` step.
-    pub(crate) degradation: Option<TypedFault>,
+    pub degradation: Option<Fault>,
     /// A fault at an event on the node during this step. It lasts until the node's next `return`.
-    pub(crate) strike: Option<Strike>,
+    pub strike: Option<Strike>,
     /// The time between that event and its fault. A file-system call hangs meanwhile.
-    pub(crate) hold_ms: u64,
+    pub hold_ms: u64,
     /// The shortest length of the wait, in percent of the failover time.
-    pub(crate) wait_percent: u32,
+    pub wait_percent: u32,
     /// The writes that it waits for.
-    pub(crate) writes: u32,
+    pub writes: u32,
     /// Whether it then fills the log, until the nodes that are away need a snapshot.
-    pub(crate) fills_log: bool,
+    pub fills_log: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub enum Verb {
     /// Takes the node away until its next `return`.
     Leave(Absence),
     Return,
@@ -58,7 +58,7 @@ pub(crate) enum Verb {
 
 /// A way to take a node away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Absence {
+pub enum Absence {
     Kill,
     /// A graceful shutdown.
     Stop,
@@ -91,7 +91,7 @@ impl Verb {
     ];
 
     /// Returns whether a run with these kinds of faults can take such a step.
-    pub(crate) fn is_allowed(&self, faults: &[FaultKind]) -> bool {
+    pub fn is_allowed(&self, faults: &[FaultKind]) -> bool {
         let alternatives: &[FaultKind] = match self {
             Verb::Leave(Absence::Kill | Absence::Stop) => &[FaultKind::Kill],
             Verb::Leave(Absence::Power) => &[FaultKind::Power],
@@ -122,7 +122,7 @@ impl Verb {
 }
 
 impl WalkStep {
-    pub(crate) fn new(verb: Verb, node: NodeId) -> WalkStep {
+    pub fn new(verb: Verb, node: NodeId) -> WalkStep {
         WalkStep {
             verb,
             node,
@@ -159,8 +159,8 @@ impl WalkStep {
                 words.error("a disk, packet, clock or resource fault on `it`, like `disk it full`");
             // As after an event, `it` is the step's node.
             words.has_event = true;
-            let fault = TypedFault::read(words)?;
-            let is_degrading = DEGRADING_KINDS.iter().any(|family| family.base() == fault.kind);
+            let fault = Fault::read(words)?;
+            let is_degrading = DEGRADING_KINDS.contains(&fault.kind);
             if !is_degrading || fault.victims != Some(Victims::IT) {
                 return Err(unsuitable);
             }
@@ -168,7 +168,7 @@ impl WalkStep {
         }
         if let Some(trigger) = EventTrigger::read(words)? {
             let other_victim = words.error("a fault on the step's node, like `kill it`");
-            let fault = TypedFault::read(words)?;
+            let fault = Fault::read(words)?;
             if fault.victims != Some(Victims::IT) {
                 return Err(other_victim);
             }

@@ -4,7 +4,7 @@
 //! code, the report, a night, a replay and an export all read those fields, and never the problem's prose.
 
 mod kind;
-pub(crate) mod signature;
+pub mod signature;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -74,7 +74,7 @@ impl Problem {
     }
 
     /// Adds the last lines of a program's output.
-    pub(crate) fn quoting(mut self, output: &str) -> Problem {
+    pub fn quoting(mut self, output: &str) -> Problem {
         let quote = quote_tail(&secrets::mask(output));
         self.output.extend(split_quote(&quote).1.into_iter().map(str::to_owned));
         self.text += &quote;
@@ -92,7 +92,7 @@ impl Problem {
     }
 
     /// Returns the message with the last line of the output.
-    pub(crate) fn headline(&self) -> String {
+    pub fn headline(&self) -> String {
         self.output.last().map_or_else(|| self.message.clone(), |line| format!("{}: {line}", self.message))
     }
 }

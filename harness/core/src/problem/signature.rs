@@ -14,7 +14,7 @@ use crate::text::{head, one_line};
 pub const LOST: &str = ", lost for good";
 const SIGNATURE_CHARS_MAX: usize = 160;
 
-pub(crate) fn signature(cause: Cause, symptom: &str) -> String {
+pub fn signature(cause: Cause, symptom: &str) -> String {
     let class = match cause {
         Cause::NotLinearizable => "violation",
         Cause::Cluster => "cluster failure",
@@ -28,18 +28,18 @@ pub(crate) fn signature(cause: Cause, symptom: &str) -> String {
 }
 
 /// Like [`normalize`], and also masks quoted strings and collections as most languages print them.
-pub(crate) fn without_values(reason: &str) -> String {
+pub fn without_values(reason: &str) -> String {
     let values = Regex::new(r#""[^"]*"|\B'[^']*'|\[[^\]]*\]|\{[^}]*\}"#).expect("the pattern is valid");
     normalize(&values.replace_all(reason, "0"))
 }
 
 /// Quotes what a node's last lines say about its exit. A JVM ends all its stack traces with the same line, so the
 /// class of the innermost exception is added.
-pub(crate) fn exit_reason(last_words: &[String]) -> String {
+pub fn exit_reason(stderr_tail: &[String]) -> String {
     let is_fatal =
         |line: &&String| ["fatal", "error", "assert"].iter().any(|word| line.to_lowercase().contains(word));
-    let line = last_words.iter().rev().take(3).find(is_fatal).map(|line| format!(": {}", normalize(line)));
-    let exception = last_words.iter().rev().find_map(|line| {
+    let line = stderr_tail.iter().rev().take(3).find(is_fatal).map(|line| format!(": {}", normalize(line)));
+    let exception = stderr_tail.iter().rev().find_map(|line| {
         let (_, class) = line.trim_start_matches("Caused by: ").split(':').next()?.rsplit_once('.')?;
         (class.ends_with("Exception") && class.chars().all(char::is_alphanumeric))
             .then(|| format!(" ({class})"))
@@ -64,7 +64,7 @@ pub fn panic_site(log: &str) -> Option<String> {
 }
 
 /// Replaces each sequence of variable words in the first line with one `#`.
-pub(crate) fn normalize(text: &str) -> String {
+pub fn normalize(text: &str) -> String {
     let is_variable = |word: &str| {
         word.contains(|c: char| c.is_ascii_digit()) || word.starts_with('/') || word.starts_with('"')
     };

@@ -8,7 +8,7 @@ use crate::artifacts::{
     Availability, FaultSpan, FaultUnavailability, Metric, RunDir, SplitMetrics, Unavailability,
 };
 use crate::escape::{Escaped, head};
-use crate::plan::{Kind, seconds};
+use crate::plan::{FaultKind, seconds};
 
 const FAULTS_MAX: usize = 300;
 const NAME_CHARS: usize = 120;
@@ -55,9 +55,9 @@ pub(super) fn table(
                 page,
                 &name,
                 &seconds(fault.began_ns / 1_000_000),
-                &fault.absence,
+                &fault.metrics,
                 split.as_ref().map(|split| split.of_fault(fault.fault)),
-                &beside(fault, spans, kinds),
+                &concurrent(fault, spans, kinds),
             );
         }
         page.push_str("</tbody></table>\n");
@@ -84,7 +84,7 @@ fn row(
     began: &str,
     unavailability: &Unavailability,
     apart: Option<SplitMetrics>,
-    beside: &str,
+    concurrent: &str,
 ) {
     let _ = write!(page, "<tr><td>{name}</td><td>{began}</td>");
     for metric in Metric::ALL {
@@ -93,14 +93,14 @@ fn row(
     if let Some(SplitMetrics { writes, reads }) = apart {
         let _ = write!(page, "<td>{}</td><td>{}</td>", writes.words(Metric::Gap), reads.words(Metric::Gap));
     }
-    let _ = writeln!(page, "<td>{}</td></tr>", Escaped(beside));
+    let _ = writeln!(page, "<td>{}</td></tr>", Escaped(concurrent));
 }
 
 /// Names the concurrent faults, which may have affected the measurement.
-fn beside(fault: &FaultUnavailability, spans: &[FaultSpan], kinds: &LoggedKinds) -> String {
+fn concurrent(fault: &FaultUnavailability, spans: &[FaultSpan], kinds: &LoggedKinds) -> String {
     let named = |number: &usize| spans.iter().find(|span| span.fault == *number);
     let names: Vec<String> = fault
-        .beside
+        .concurrent
         .iter()
         .filter_map(named)
         .map(|span| shown(&span.name, kinds.of(span.fault, span.kind)))
@@ -109,8 +109,8 @@ fn beside(fault: &FaultUnavailability, spans: &[FaultSpan], kinds: &LoggedKinds)
 }
 
 /// Returns a fault's name with its kind and without its details.
-fn shown(name: &str, kind: &Kind) -> String {
+fn shown(name: &str, kind: FaultKind) -> String {
     let short = name.split(" (").next().unwrap_or(name);
-    let whole = if short.contains(kind.name) { short.to_owned() } else { format!("{kind} {short}") };
+    let whole = if short.contains(kind.name()) { short.to_owned() } else { format!("{kind} {short}") };
     head(&whole, NAME_CHARS)
 }

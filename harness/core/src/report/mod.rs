@@ -11,48 +11,38 @@
 
 mod assertions;
 mod availability;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod bands;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod compare;
+pub mod bands;
+pub mod compare;
 mod counterexample;
 mod cycle;
-pub(crate) mod diagnosis;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod entry;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod errors;
+pub mod diagnosis;
+pub mod entry;
+pub mod errors;
 mod explorer;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod filter;
+pub mod filter;
 mod lanes;
 mod leaders;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod listing;
-pub(crate) mod live;
+pub mod listing;
+pub mod live;
 mod logs;
 mod markup;
 mod messages;
-pub(crate) mod page;
-pub(crate) mod quick_unknowns;
-pub(crate) mod repeat;
+pub mod page;
+pub mod quick_unknowns;
+pub mod repeat;
 mod run;
 mod sample;
 mod scope;
 mod script;
 mod stopped;
 mod svg;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod table;
+pub mod table;
 pub mod text;
 mod timeline;
 mod warnings;
 
 pub use entry::{call_text, result_text};
 pub use page::{CheckedHistory, GENERATOR, analysis_page, html, html_of_file};
-
-#[doc(hidden)]
-pub use crate::compat::report::*;
 
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ use crate::artifacts::{Summary, Weakness};
 const ERROR_CHARS_MAX: usize = 100;
 
 /// If an error is why few operations completed, quotes it in that weakness, and replaces the advice of a longer timeout.
-pub(crate) fn name_unrecognized_error(weaknesses: &mut [Weakness], summary: &Summary) {
+pub fn name_unrecognized_error(weaknesses: &mut [Weakness], summary: &Summary) {
     let Some(weakness) = weaknesses.iter_mut().find(|weakness| weakness.kind == "few-operations") else {
         return;
     };

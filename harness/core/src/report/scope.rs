@@ -40,7 +40,7 @@ struct Episodes {
 
 impl Episodes {
     fn of(run: &RunResult, coverage: &Coverage) -> Episodes {
-        let entries = run.dir.read_plan().map(|plan| plan.entries()).unwrap_or_default();
+        let entries = run.dir.read_plan().map(|plan| plan.entries).unwrap_or_default();
         let planned = entries.iter().filter_map(|entry| Some(entry.episode()?.name.clone()));
         let all = planned.chain(coverage.episodes.iter().map(|episode| episode.name.clone()));
         let has_reached =
@@ -142,8 +142,8 @@ fn missing_kinds(run: &RunResult) -> Vec<FaultKind> {
         _ => summary.settings.faults.contains(kind),
     };
     let verified = run.verified_faults();
-    let was_injected = |kind: &FaultKind| verified.iter().any(|count| count.kind == kind.base());
-    FaultKind::ALL.into_iter().filter(|kind| applies(kind) && !was_injected(kind)).collect()
+    let was_injected = |kind: &FaultKind| verified.iter().any(|count| count.kind == *kind);
+    FaultKind::families().filter(|kind| applies(kind) && !was_injected(kind)).collect()
 }
 
 fn next_step(run: &RunResult, coverage: &Coverage, episodes: &Episodes) -> &'static str {

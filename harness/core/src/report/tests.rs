@@ -25,7 +25,7 @@ fn plan() -> Plan {
         clients: 4,
         time_ms: 30_000,
         workload: WorkloadKind::Register,
-        faults: FaultKind::ALL.to_vec(),
+        faults: FaultKind::families().collect::<Vec<_>>(),
         rate: 10,
         keys: 2,
         read_level: ReadLevel::Stale,
@@ -348,8 +348,8 @@ fn unavailability(fault: usize, kind: FaultKind, name: &str, recover_ms: u64) ->
         name: name.to_owned(),
         began_ns: 500_000_000,
         ended_ns: Some(1_400_000_000),
-        absence: Unavailability { recover, lost_permille: Some(213), ..Unavailability::default() },
-        beside: vec![1 - fault],
+        metrics: Unavailability { recover, lost_permille: Some(213), ..Unavailability::default() },
+        concurrent: vec![1 - fault],
     }
 }
 

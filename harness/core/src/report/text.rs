@@ -17,9 +17,6 @@ use crate::plan::{NodeNames, seconds};
 use crate::problem::Problem;
 use crate::verdict::full_stop;
 
-#[doc(hidden)]
-pub use crate::compat::troubles;
-
 /// The size of the default summary.
 const LINES_MAX: usize = 12;
 const COLUMNS_MAX: usize = 100;
@@ -43,7 +40,7 @@ pub fn brief(summary: &Summary) -> String {
     }
     let row = |label: &str, value: &str| wrap_row(label, value, 1).concat();
     let verified: usize = summary.faults.iter().map(|count| count.verified).sum();
-    let kinds = Vec::from_iter(run.verified_faults().iter().map(|count| count.kind.name));
+    let kinds = Vec::from_iter(run.verified_faults().iter().map(|count| count.kind.name()));
     let mut kinds_text = format!("{verified} verified: {}", kinds.join(", "));
     if kinds.is_empty() {
         "none".clone_into(&mut kinds_text);
@@ -366,7 +363,6 @@ pub fn availability(availability: &Availability) -> Vec<String> {
 }
 
 /// Like [`availability`], with the true kinds of the faults.
-#[doc(hidden)]
 #[must_use]
 pub fn availability_by_kind(availability: &Availability, kinds: &LoggedKinds) -> Vec<String> {
     let mut lines = Vec::new();
@@ -394,7 +390,7 @@ fn describe_faults(run: &RunResult) -> String {
         };
         let mut amounts = Vec::new();
         for own in &verified {
-            if own.kind.released == count.kind {
+            if own.kind.category() == count.kind {
                 amounts.push(own.kind.counted(own.verified));
             }
         }
@@ -429,7 +425,6 @@ pub fn incidents(events: &[Event]) -> String {
 }
 
 /// Like [`incidents`], with names for the nodes.
-#[doc(hidden)]
 #[must_use]
 pub fn named_incidents(events: &[Event], names: &NodeNames) -> String {
     let mut text = String::new();

@@ -11,17 +11,17 @@ use serde_json::Value;
 
 use crate::op::Op;
 
-pub(crate) const HISTORY: &str = "history.jsonl";
+pub const HISTORY: &str = "history.jsonl";
 /// A sample has this many of the keys that were written last, and as many older ones.
 const SAMPLE_KEYS: usize = 8;
 
 /// A recorded history.
-pub(crate) struct History {
+pub struct History {
     events: Events,
     /// The times at which writes were acknowledged, in order.
     acknowledged_ns: Vec<u64>,
     /// A client name that the history does not use, nor any higher one.
-    pub(crate) free_process: u64,
+    pub free_process: u64,
 }
 
 enum Events {
@@ -33,7 +33,7 @@ enum Events {
 }
 
 impl History {
-    pub(crate) fn read(path: &Path, is_key_value: bool) -> anyhow::Result<History> {
+    pub fn read(path: &Path, is_key_value: bool) -> anyhow::Result<History> {
         let history = if is_key_value { History::of_calls(path) } else { History::of_lines(path) };
         let mut history = history.with_context(|| path.display().to_string())?;
         history.acknowledged_ns.sort_unstable();
@@ -41,7 +41,7 @@ impl History {
     }
 
     /// Reads another history of the same workload.
-    pub(crate) fn read_like(&self, path: &Path) -> anyhow::Result<History> {
+    pub fn read_like(&self, path: &Path) -> anyhow::Result<History> {
         match self.events {
             Events::Output(..) => History::read_output(path),
             _ => History::read(path, matches!(self.events, Events::KeyValue(_))),
@@ -49,13 +49,13 @@ impl History {
     }
 
     /// Takes each line that a command has printed, given by its time and its end, for an acknowledgement.
-    pub(crate) fn of_output(bytes: Vec<u8>, lines: &[(u64, usize)]) -> History {
+    pub fn of_output(bytes: Vec<u8>, lines: &[(u64, usize)]) -> History {
         let (acknowledged_ns, ends) = lines.iter().copied().unzip();
         History { events: Events::Output(bytes, ends), acknowledged_ns, free_process: 0 }
     }
 
     /// Reads lines that were all printed before the crash.
-    pub(crate) fn read_output(path: &Path) -> anyhow::Result<History> {
+    pub fn read_output(path: &Path) -> anyhow::Result<History> {
         let bytes = std::fs::read(path).with_context(|| path.display().to_string())?;
         let ends = (1..).zip(&bytes).filter(|(end, byte)| **byte == b'\n' || *end == bytes.len());
         let lines = Vec::from_iter(ends.map(|(end, _)| (0, end)));
@@ -63,7 +63,7 @@ impl History {
     }
 
     /// Returns the lines that a command has printed before `time_ns`.
-    pub(crate) fn printed(&self, time_ns: u64) -> &[u8] {
+    pub fn printed(&self, time_ns: u64) -> &[u8] {
         match (&self.events, self.acknowledged(time_ns).checked_sub(1)) {
             (Events::Output(bytes, ends), Some(last)) => &bytes[..ends[last]],
             _ => &[],
@@ -71,7 +71,7 @@ impl History {
     }
 
     /// Creates an empty history file, replacing any older one.
-    pub(crate) fn create(path: &Path, is_key_value: bool, origin: Instant) -> anyhow::Result<Recorder> {
+    pub fn create(path: &Path, is_key_value: bool, origin: Instant) -> anyhow::Result<Recorder> {
         let _ = std::fs::remove_file(path);
         Ok(match is_key_value {
             true => Recorder::create_at(path, &Header::default(), origin)?,
@@ -80,13 +80,13 @@ impl History {
     }
 
     /// Returns the number of writes that were acknowledged before `time_ns`.
-    pub(crate) fn acknowledged(&self, time_ns: u64) -> usize {
+    pub fn acknowledged(&self, time_ns: u64) -> usize {
         self.acknowledged_ns.partition_point(|at_ns| *at_ns < time_ns)
     }
 
     /// Chooses some of the keys that were written before `time_ns`, and `wanted`. Returns their history and their names,
     /// or `None` if no key can be read by itself.
-    pub(crate) fn sample(&self, time_ns: u64, wanted: Option<&str>) -> Option<(History, Vec<Arc<str>>)> {
+    pub fn sample(&self, time_ns: u64, wanted: Option<&str>) -> Option<(History, Vec<Arc<str>>)> {
         let Events::KeyValue(operations) = &self.events else { return None };
         let before = &operations[..operations.partition_point(|it| it.invoked_ns < time_ns)];
         let mut seen = std::collections::HashSet::new();
@@ -105,14 +105,14 @@ impl History {
     }
 
     /// Returns the origin of a clock that continues from `time_ns`.
-    pub(crate) fn origin(time_ns: u64) -> anyhow::Result<Instant> {
+    pub fn origin(time_ns: u64) -> anyhow::Result<Instant> {
         Instant::now()
             .checked_sub(Duration::from_nanos(time_ns))
             .context("the time of the crash is out of range")
     }
 
     /// Writes the events before `time_ns` to a file, and returns a recorder for later ones.
-    pub(crate) fn cut(&self, time_ns: u64, path: &Path, origin: Instant) -> anyhow::Result<Recorder> {
+    pub fn cut(&self, time_ns: u64, path: &Path, origin: Instant) -> anyhow::Result<Recorder> {
         let recorder = History::create(path, matches!(self.events, Events::KeyValue(_)), origin)?;
         match &self.events {
             Events::KeyValue(operations) => cut_calls(operations, time_ns, &recorder)?,

@@ -9,11 +9,11 @@
 //!
 //! The caller mounts the images: `site` for a cluster, and `crash_test` for a server whose calls it records.
 
-pub(crate) mod history;
-pub(crate) mod oracle;
-pub(crate) mod problem;
-pub(crate) mod site;
-pub(crate) mod survivors;
+pub mod history;
+pub mod oracle;
+pub mod problem;
+pub mod site;
+pub mod survivors;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 const CLIENT_NAMES: u64 = 1 << 20;
 
 /// Servers on the images of a crash.
-pub(crate) trait Nodes {
+pub trait Nodes {
     /// Starts some of them, and waits until they are ready.
     fn start(&self, nodes: &[NodeId]) -> anyhow::Result<()>;
 
@@ -54,50 +54,50 @@ pub(crate) trait Nodes {
 
 /// The demands on a restart.
 #[derive(Clone, Copy)]
-pub(crate) struct Restart<'a> {
-    pub(crate) history: &'a History,
-    pub(crate) script: &'a Script,
+pub struct Restart<'a> {
+    pub history: &'a History,
+    pub script: &'a Script,
     /// The time of the crash.
-    pub(crate) time_ns: u64,
+    pub time_ns: u64,
     /// How long the servers may take to answer.
-    pub(crate) timeout: Duration,
+    pub timeout: Duration,
     /// Whether the first start had finished by the time of the crash.
-    pub(crate) is_booted: bool,
+    pub is_booted: bool,
     /// Whether a server may decline to serve, because its disk has misbehaved.
-    pub(crate) may_refuse: bool,
+    pub may_refuse: bool,
     /// If the server may refuse but serves, it must return every value within this time. That is `None` after damage,
     /// which can destroy a value.
-    pub(crate) serving_timeout: Option<Duration>,
+    pub serving_timeout: Option<Duration>,
     /// Whether it is recorded for a second crash. A server then gets new writes after a successful check.
-    pub(crate) continues: bool,
+    pub continues: bool,
     /// `None` for a single server.
-    pub(crate) replicas: Option<&'a Replicas>,
+    pub replicas: Option<&'a Replicas>,
 }
 
 /// How the nodes of a cluster are started and read. Only a failed write shows that a cluster does not serve.
-pub(crate) struct Replicas {
-    pub(crate) early: Vec<NodeId>,
+pub struct Replicas {
+    pub early: Vec<NodeId>,
     /// These start only once the early ones have had `quorum_timeout` to take a write.
-    pub(crate) late: Vec<NodeId>,
-    pub(crate) quorum_timeout: Duration,
+    pub late: Vec<NodeId>,
+    pub quorum_timeout: Duration,
     /// The node at which to read first. Not every node answers reads, so it gets only `reader_timeout`.
-    pub(crate) reader: Option<NodeId>,
-    pub(crate) reader_timeout: Duration,
+    pub reader: Option<NodeId>,
+    pub reader_timeout: Duration,
 }
 
 /// One restart in progress.
-pub(crate) struct Attempt<'a> {
-    pub(crate) restart: Restart<'a>,
-    pub(crate) nodes: &'a dyn Nodes,
-    pub(crate) driver: &'a Driver,
+pub struct Attempt<'a> {
+    pub restart: Restart<'a>,
+    pub nodes: &'a dyn Nodes,
+    pub driver: &'a Driver,
     /// Receives the history up to the crash and the operations after it, whose clock has this origin.
-    pub(crate) history_path: &'a Path,
-    pub(crate) origin: Instant,
-    pub(crate) give_up: &'a dyn Fn() -> bool,
+    pub history_path: &'a Path,
+    pub origin: Instant,
+    pub give_up: &'a dyn Fn() -> bool,
 }
 
 /// The result of a restart, or of the check of a state.
-pub(crate) enum Recovered {
+pub enum Recovered {
     Valid,
     /// The server declined to serve, where it may.
     Refused,
@@ -107,14 +107,14 @@ pub(crate) enum Recovered {
 }
 
 impl Recovered {
-    pub(crate) fn is_anomaly(&self) -> bool {
+    pub fn is_anomaly(&self) -> bool {
         matches!(self, Recovered::Invalid(problem) if problem.kind == ProblemKind::Anomaly)
     }
 }
 
 impl<'a> Restart<'a> {
     /// Returns the restart of a single server that must serve.
-    pub(crate) fn new(history: &'a History, script: &'a Script, time_ns: u64, timeout: Duration) -> Self {
+    pub fn new(history: &'a History, script: &'a Script, time_ns: u64, timeout: Duration) -> Self {
         Restart {
             history,
             script,
@@ -129,14 +129,14 @@ impl<'a> Restart<'a> {
     }
 
     /// Returns the result of a restart after which the servers do not serve.
-    pub(crate) fn failed(&self, problem: Problem) -> Recovered {
+    pub fn failed(&self, problem: Problem) -> Recovered {
         if self.may_refuse { Recovered::Refused } else { Recovered::Invalid(problem.into()) }
     }
 }
 
 impl Attempt<'_> {
     /// Starts the servers, waits until they take a write, and checks their answers to the script's reads.
-    pub(crate) fn run(&self) -> anyhow::Result<Recovered> {
+    pub fn run(&self) -> anyhow::Result<Recovered> {
         // A client process starts while the servers do.
         let (mut recorder, mut client) = self.connect()?;
         if let Some(problem) = self.start(&mut client)? {
@@ -166,7 +166,7 @@ impl Attempt<'_> {
 
     /// Looks at a server that seems to refuse, and returns a problem if it only withholds data. It serves if it
     /// `is_ready` by its own probe, takes a write or answers another read.
-    pub(crate) fn withheld_read(&self, is_ready: bool) -> anyhow::Result<Option<Problem>> {
+    pub fn withheld_read(&self, is_ready: bool) -> anyhow::Result<Option<Problem>> {
         let (_recorder, mut client) = self.connect()?;
         let takes_probes = self.driver.system.capabilities().takes_probe_writes;
         let mut serves = is_ready
@@ -188,7 +188,7 @@ impl Attempt<'_> {
     }
 
     /// Repeats a request until it succeeds. Returns the problem if a server exits first, or the time is up.
-    pub(crate) fn retry(
+    pub fn retry(
         &self,
         timeout: Duration,
         mut request: impl FnMut() -> anyhow::Result<Completion>,

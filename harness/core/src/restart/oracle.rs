@@ -28,7 +28,7 @@ struct Transaction {
 }
 
 /// Checks the history in `path`, whose final reads begin at `final_from_ns`.
-pub(crate) fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow::Result<Recovered> {
+pub fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow::Result<Recovered> {
     let (entry, models) = (&driver.entry, driver.options.consistency_models.clone());
     let recording = Recording::new(path.to_owned(), entry.is_key_value(), models, Budget::default());
     let history = RunHistory::alone(entry, recording, final_from_ns);
@@ -48,7 +48,7 @@ pub(crate) fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow:
 }
 
 /// Returns a violation in a history without final reads. Only the checkers of key-value workloads can do without.
-pub(crate) fn violation_while_recording(driver: &Driver, path: &Path) -> anyhow::Result<Option<Problem>> {
+pub fn violation_while_recording(driver: &Driver, path: &Path) -> anyhow::Result<Option<Problem>> {
     if driver.entry.is_key_value()
         && let Recovered::Invalid(problem) = check(driver, path, u64::MAX)?
     {

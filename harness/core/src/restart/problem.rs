@@ -38,12 +38,12 @@ impl Problem {
 
     /// Adds the last lines of the program's log. They explain any problem but an anomaly, so the last of them is then
     /// part of the signature.
-    pub(crate) fn with_log(self, log: &str) -> Problem {
+    pub fn with_log(self, log: &str) -> Problem {
         self.with_output(last_lines(log))
     }
 
     /// Adds lines that [`last_lines`] has chosen.
-    pub(crate) fn with_output(mut self, output: Vec<String>) -> Problem {
+    pub fn with_output(mut self, output: Vec<String>) -> Problem {
         self.output = output;
         let evidence = if self.kind == ProblemKind::Anomaly { &[][..] } else { &self.output };
         self.text = evidence.iter().fold(self.message.clone(), |text, line| format!("{text}\n  | {line}"));
@@ -55,7 +55,7 @@ impl Problem {
 
 /// Returns the lines of a log that explain a failure, safe for a terminal. They are its last ones, with an error
 /// message from further up. The summary of a stack trace replaces its frames, and comes last.
-pub(crate) fn last_lines(log: &str) -> Vec<String> {
+pub fn last_lines(log: &str) -> Vec<String> {
     let trace = stack_trace::summary(log);
     let is_shown = |line: &&str| {
         let is_summarized =

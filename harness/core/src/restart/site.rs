@@ -31,38 +31,38 @@ const REPLICA_TIME: Duration = Duration::from_secs(1);
 
 /// The disks of all nodes after a crash.
 #[derive(Default)]
-pub(crate) struct ClusterState {
-    pub(crate) time_ns: u64,
-    pub(crate) images: Vec<(NodeId, Image)>,
+pub struct ClusterState {
+    pub time_ns: u64,
+    pub images: Vec<(NodeId, Image)>,
     /// The nodes that start only once the others have had the chance to take a write.
-    pub(crate) late: Vec<NodeId>,
+    pub late: Vec<NodeId>,
     /// The node at which to read, if it answers reads.
-    pub(crate) replica: Option<NodeId>,
+    pub replica: Option<NodeId>,
     /// A key to read, besides a sample of the others.
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
 }
 
 /// The facts about a cluster that the restarts need, taken before it stops.
-pub(crate) struct Remains {
-    pub(crate) driver: Driver,
-    pub(crate) config: ClusterConfig,
-    pub(crate) speed: Speed,
-    pub(crate) start_time: Duration,
+pub struct Remains {
+    pub driver: Driver,
+    pub config: ClusterConfig,
+    pub speed: Speed,
+    pub start_time: Duration,
     /// How long a part of the nodes gets to take a write, and how long all of them get.
-    pub(crate) timeouts: (Duration, Duration),
+    pub timeouts: (Duration, Duration),
     /// Present if the programs are confined.
-    pub(crate) outside: Option<Outside>,
+    pub outside: Option<Outside>,
 }
 
 /// The cluster that is copied.
-pub(crate) struct Original<'a> {
+pub struct Original<'a> {
     remains: &'a Remains,
     history: Option<History>,
     give_up: &'a (dyn Fn() -> bool + Sync),
 }
 
 /// A place in which one copy after another runs.
-pub(crate) struct Site<'a> {
+pub struct Site<'a> {
     original: &'a Original<'a>,
     lab: Arc<dyn Lab>,
     /// Keeps what one copy writes elsewhere from the next.
@@ -70,7 +70,7 @@ pub(crate) struct Site<'a> {
 }
 
 impl<'a> Original<'a> {
-    pub(crate) fn new(
+    pub fn new(
         remains: &'a Remains,
         history: &Path,
         give_up: &'a (dyn Fn() -> bool + Sync),
@@ -81,13 +81,13 @@ impl<'a> Original<'a> {
     }
 
     /// Returns whether a history of its workload has a violation.
-    pub(crate) fn is_invalid(&self, history: &Path) -> anyhow::Result<bool> {
+    pub fn is_invalid(&self, history: &Path) -> anyhow::Result<bool> {
         Ok(self.history.is_some() && oracle::check(&self.remains.driver, history, u64::MAX)?.is_anomaly())
     }
 
     /// Calls `work` on a thread to which the new directory `dir` appears in place of the original's. It keeps the
     /// logs and the history of the last restart.
-    pub(crate) fn at_site<T: Send>(
+    pub fn at_site<T: Send>(
         &self,
         dir: &Path,
         work: impl FnOnce(&Site<'_>) -> anyhow::Result<T> + Send,
@@ -107,7 +107,7 @@ impl<'a> Original<'a> {
 
 impl ClusterState {
     /// Writes the disks as plain files, into the directory of a site.
-    pub(crate) fn write(&self, dir: &Path) -> std::io::Result<()> {
+    pub fn write(&self, dir: &Path) -> std::io::Result<()> {
         self.images.iter().try_for_each(|(node, image)| {
             let data = dir.join(node.to_string()).join("data");
             let _ = fs::remove_dir(&data);
@@ -118,7 +118,7 @@ impl ClusterState {
 
 impl Site<'_> {
     /// Restarts the cluster, and reads a sample of its keys.
-    pub(crate) fn restart(&self, state: &ClusterState) -> anyhow::Result<Recovered> {
+    pub fn restart(&self, state: &ClusterState) -> anyhow::Result<Recovered> {
         self.trial(|| self.restart_and_read(state))
     }
 
@@ -163,7 +163,7 @@ impl Site<'_> {
 
     /// Starts one node without its peers, and returns whether it stays up for as long again as its start took. That is
     /// far cheaper than a restart, but proves nothing, since a node may need its peers.
-    pub(crate) fn starts_alone(&self, node: NodeId, image: Image) -> anyhow::Result<bool> {
+    pub fn starts_alone(&self, node: NodeId, image: Image) -> anyhow::Result<bool> {
         self.trial(|| {
             let copy = self.mount(&[(node, image)])?;
             let since = Instant::now();
@@ -204,7 +204,7 @@ impl Nodes for ClusterCopy {
 }
 
 /// Makes this thread and its children see the directory `other` in place of `dir`.
-pub(crate) fn hide_behind(dir: &Path, other: &Path) -> anyhow::Result<()> {
+pub fn hide_behind(dir: &Path, other: &Path) -> anyhow::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC).context("create namespaces")?;
     mount(Some(other), dir, None::<&str>, MsFlags::MS_BIND, None::<&str>).context("mount the copy")
 }

@@ -16,7 +16,7 @@ const WORD_BYTES: usize = 8;
 
 /// A choice of the pieces that survive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Survivors {
+pub enum Survivors {
     Nothing,
     /// Only the process dies. What was not synced stays that way, so a second crash can still lose it.
     Everything,
@@ -54,7 +54,7 @@ pub(crate) enum Survivors {
 
 impl Survivors {
     /// Lists the states of an image. After the extremes, the kinds alternate.
-    pub(crate) fn list(image: &Image, seed: u64) -> Vec<Survivors> {
+    pub fn list(image: &Image, seed: u64) -> Vec<Survivors> {
         let (blocks, sectors) = (image.unsynced(Torn::Block), image.unsynced(Torn::Sector));
         if blocks.is_empty() {
             return vec![Survivors::Everything, Survivors::Nothing];
@@ -98,7 +98,7 @@ impl Survivors {
     }
 
     /// Draws a state in which one file lacks a piece, or all from that piece on.
-    pub(crate) fn tearing(image: &Image, file: u64, rng: &mut Pcg64Mcg) -> Option<Survivors> {
+    pub fn tearing(image: &Image, file: u64, rng: &mut Pcg64Mcg) -> Option<Survivors> {
         let is_of_file = |piece: &Piece| matches!(piece, Piece::Data { ino, .. } if *ino == file);
         let pieces = |torn| Vec::from_iter(image.unsynced(torn).into_iter().filter(is_of_file));
         let torn =
@@ -113,12 +113,7 @@ impl Survivors {
     }
 
     /// Draws a state in which a prefix, a suffix or a subset of the changed words of a sector is lost.
-    pub(crate) fn tearing_sector(
-        image: &Image,
-        ino: u64,
-        offset: usize,
-        rng: &mut Pcg64Mcg,
-    ) -> Option<Survivors> {
+    pub fn tearing_sector(image: &Image, ino: u64, offset: usize, rng: &mut Pcg64Mcg) -> Option<Survivors> {
         let (old, new) = (synced_sector(image, ino, offset), image.bytes(ino, offset, Torn::Sector.bytes()));
         let words = old.chunks(WORD_BYTES).zip(new.chunks(WORD_BYTES));
         let mut changed =
@@ -137,13 +132,13 @@ impl Survivors {
     }
 
     /// Returns the image after the crash, and the pieces that were lost.
-    pub(crate) fn apply(&self, image: &Image) -> (Image, Vec<Piece>) {
+    pub fn apply(&self, image: &Image) -> (Image, Vec<Piece>) {
         let (after, fates) = self.decide(image);
         (after, fates.into_iter().filter(|(_, survives)| !survives).map(|(piece, _)| piece).collect())
     }
 
     /// Returns the pieces that are lost, with those that they take along.
-    pub(crate) fn all_lost(&self, image: &Image) -> BTreeSet<Piece> {
+    pub fn all_lost(&self, image: &Image) -> BTreeSet<Piece> {
         if *self == Survivors::Everything {
             return BTreeSet::new();
         }
@@ -190,7 +185,7 @@ impl Survivors {
         (with_words(after, ino, offset, &synced_sector(image, ino, offset), words), fates)
     }
 
-    pub(crate) fn torn(&self) -> Torn {
+    pub fn torn(&self) -> Torn {
         match self {
             Survivors::AllBut(_, torn)
             | Survivors::Without(_, torn)
@@ -203,7 +198,7 @@ impl Survivors {
     }
 
     /// Describes the state of an image in one clause.
-    pub(crate) fn describe(&self, image: &Image) -> String {
+    pub fn describe(&self, image: &Image) -> String {
         let (namer, bytes) = (image.namer(), self.torn().bytes());
         match self {
             Survivors::Nothing => "nothing unsynced survives".to_owned(),
@@ -248,7 +243,7 @@ impl Survivors {
 }
 
 /// Names a piece that is lost, with what it takes along.
-pub(crate) fn name(namer: &Namer<'_>, piece: Piece, torn: Torn) -> String {
+pub fn name(namer: &Namer<'_>, piece: Piece, torn: Torn) -> String {
     namer.piece(piece, torn) + if namer.has_neighbours(piece).0 { " and all later metadata" } else { "" }
 }
 

@@ -15,7 +15,7 @@ use crate::artifacts::{CommandCounts, Coverage};
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::net::kernel::backoff::longest_backoff;
 use crate::lab::{Choice, Lab};
-use crate::plan::released::has_episodes;
+use crate::plan::has_episodes;
 use crate::plan::{Options, Settings};
 use crate::run::spec::TestSpec;
 use crate::system::external::commands::WORKLOAD;
@@ -33,7 +33,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Nodes that listen on sockets, with commands in place of clients.
-pub(crate) struct CommandTransport {
+pub struct CommandTransport {
     system: Arc<ExternalSystem>,
     template: Template,
     /// Whether the commands began without a report of set-up.
@@ -41,7 +41,7 @@ pub(crate) struct CommandTransport {
 }
 
 impl CommandTransport {
-    pub(crate) fn new(system: Arc<ExternalSystem>, seed: u64) -> anyhow::Result<CommandTransport> {
+    pub fn new(system: Arc<ExternalSystem>, seed: u64) -> anyhow::Result<CommandTransport> {
         Ok(CommandTransport {
             template: Template::draw(&system, seed)?,
             system,
@@ -122,7 +122,7 @@ impl CommandTransport {
         let (collector, log) = (Arc::clone(self.system.collector()?), Box::new(log));
         let interrupt = session.map(|session| session.interrupt.clone()).unwrap_or_default();
         let is_interrupted = Box::new(move || interrupt.is_requested());
-        let can_stop_faults = session.is_some_and(|session| has_episodes(&session.plan.faults));
+        let can_stop_faults = session.is_some_and(|session| has_episodes(&session.plan.entries));
         let system = Arc::clone(&self.system);
         let waits = cluster.waits.clone();
         let surroundings =

@@ -7,7 +7,7 @@ use super::Run;
 use crate::artifacts::FaultTable;
 use crate::artifacts::fault_log::VerifiedFault;
 use crate::cluster::Cluster;
-use crate::plan::{FaultKind, Kind, KindSet};
+use crate::plan::{FaultKind, KindSet};
 use crate::system::NodeRole;
 use crate::threads::Lock;
 
@@ -19,7 +19,7 @@ impl Run<'_> {
         for role in cluster.roles() {
             for kind in self.intended_kinds(role).iter() {
                 if can_hit(cluster, role, kind) {
-                    table.cell_mut(role, kind.name);
+                    table.cell_mut(role, kind.name());
                 }
             }
         }
@@ -39,8 +39,8 @@ impl Run<'_> {
                 let is_hit = cluster.roles().len() == 1
                     || (is_of_clients && position == 0)
                     || hit.iter().any(|&node| cluster.role_index(node) == position);
-                if is_hit && permitted[position].contains(kind) {
-                    let cell = table.cell_mut(role, kind.name);
+                if is_hit && permitted[position].contains(*kind) {
+                    let cell = table.cell_mut(role, kind.name());
                     cell.faults += 1;
                     cell.numbers.push(*number);
                 }
@@ -58,7 +58,7 @@ impl Run<'_> {
     fn intended_kinds(&self, role: &NodeRole) -> KindSet {
         let mut intended = KindSet::default();
         let permitted = role.kinds();
-        for kind in self.spec.kinds.filter(Kind::is_standard).union(self.spec.requested).iter() {
+        for kind in self.spec.kinds.filter(crate::plan::is_standard).union(self.spec.requested).iter() {
             match kind.graceful_form() {
                 Some(graceful) if permitted.needs_graceful(kind) => intended.insert(graceful),
                 _ => intended.insert(kind),
@@ -69,11 +69,11 @@ impl Run<'_> {
 }
 
 /// Returns whether a kind or its graceful form is allowed on a role, and has anything to hit there.
-pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: &Kind) -> bool {
-    if !kind.can_attack(role) && !role.kinds().needs_graceful(kind) {
+pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: FaultKind) -> bool {
+    if !crate::plan::can_attack(kind, role) && !role.kinds().needs_graceful(kind) {
         return false;
     }
-    match kind.family {
+    match kind.family() {
         FaultKind::Partition | FaultKind::Packets if kind.is_base() => {
             let traffic = cluster.traffic();
             !traffic.is_known() || traffic.connects(&role.nodes, cluster.nodes())
@@ -81,7 +81,7 @@ pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: &Kind) -> bool {
         FaultKind::Power | FaultKind::Disk | FaultKind::Damage => {
             let writers = cluster.hub.writers();
             let writes = |role: &NodeRole| {
-                kind.can_attack(role) && role.nodes.iter().any(|node| writers.contains(node))
+                crate::plan::can_attack(kind, role) && role.nodes.iter().any(|node| writers.contains(node))
             };
             writes(role) || !cluster.roles().iter().any(writes)
         }

@@ -8,47 +8,39 @@
 //! stands in for clients. `observation` stores what they did, `states` counts their rare states, and `record` stores the
 //! schedule. `confined` keeps the crash test of a cluster from changing other files.
 
-pub(crate) mod amend;
+pub mod amend;
 mod assertions;
 mod audit;
 mod capabilities;
-pub(crate) mod commands;
+pub mod commands;
 mod confined;
 mod end_state;
 mod fault_table;
-pub(crate) mod jobs;
+pub mod jobs;
 mod memory;
-pub(crate) mod monitor;
+pub mod monitor;
 pub mod nemesis;
 mod observation;
 pub mod perform;
 mod record;
-pub(crate) mod recovery;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod session;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod spec;
+pub mod recovery;
+pub mod session;
+pub mod spec;
 mod states;
-pub(crate) mod transport;
+pub mod transport;
 
-#[doc(hidden)]
-pub use crate::compat::run::*;
-
-use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
-use ordeal_history::Budget;
 
-use crate::artifacts::{Coverage, Requirement, SpeedRecord, Summary};
+use crate::artifacts::{Coverage, SpeedRecord, Summary};
+use crate::lab::Choice;
 use crate::lab::machine::Outside;
-use crate::lab::{Choice, NetChoice};
 use crate::latch::Latch;
 use crate::plan::entry::kinds_of;
 use crate::plan::{
-    FaultKind, FaultSelection, Kind, KindSet, LeftOut, Options, PLAN_VERSION, Plan, PlannedEpisode,
-    PlannedFault, Settings, Variation, draw, has_episodes,
+    FaultKind, FaultSelection, KindSet, Options, PlannedEpisode, Settings, Variation, has_episodes,
 };
 use crate::run::spec::{Checks, Target, TestSpec};
 use crate::system::sdk::Collector;
@@ -67,47 +59,6 @@ use monitor::Monitor;
 use progress::Screen;
 use session::Session;
 use transport::Transport;
-
-/// The configuration of a run.
-#[derive(Debug, Clone)]
-pub struct RunConfig {
-    /// The run's settings.
-    pub settings: Settings,
-    /// The faults of a schedule, or `None` to generate them from the seed.
-    pub written: Option<Vec<PlannedFault>>,
-    /// The unavailable kinds of `all`, with the reason.
-    pub left_out: Vec<LeftOut>,
-    /// The directory in which runs are stored.
-    pub store: PathBuf,
-    /// The network backend.
-    pub net: NetChoice,
-    /// The executable of the nodes.
-    pub node_bin: PathBuf,
-    /// Arguments for every node.
-    pub node_args: Vec<String>,
-    /// The checker's resource limits.
-    pub budget: Budget,
-    /// The minimum number of completed operations.
-    pub require_ops: Option<usize>,
-    /// The availability requirements.
-    pub require: Vec<Requirement>,
-    /// Whether to check online and stop at the first violation.
-    pub stop_at_violation: bool,
-    /// Whether all packets are recorded.
-    pub pcap: bool,
-}
-
-impl RunConfig {
-    /// Returns the run's plan.
-    #[must_use]
-    pub fn plan(&self) -> Plan {
-        let settings = self.settings.clone();
-        match self.written.clone() {
-            Some(faults) => Plan { version: PLAN_VERSION, scenario: None, settings, faults },
-            None => draw(&settings),
-        }
-    }
-}
 
 /// The driver of a session that follows a plan.
 struct Run<'a> {
@@ -137,15 +88,7 @@ struct Run<'a> {
     outside: Option<Outside>,
 }
 
-/// Executes a run of any system in this process, on the given network backend.
-///
-/// # Errors
-/// If the run cannot start. Later errors are in the summary.
-pub fn execute_in(config: &RunConfig, choice: Choice, system: Arc<dyn System>) -> anyhow::Result<Summary> {
-    execute_here(&TestSpec::of(Arc::new(system), config, &Options::default()), choice, &Screen::new())
-}
-
-pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
+pub fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
     let TestSpec { settings, options, environment, .. } = spec;
     let Checks { budget, require_ops, require, .. } = &spec.checks;
     let outside = (options.confined == Some(true)).then(Outside::default);
@@ -160,7 +103,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     let mut session =
         Session::create(&environment.store, spec.plan(), &workloads, system, screen, &interrupt, &stop)?;
     session.has_stalls = options.has_stalls();
-    session.dir.write_limits(require)?;
+    session.dir.write_requirements(require)?;
     let (seed, path) = (settings.seed, session.dir.path().display());
     let run = format!("seed {seed} (--seed {seed} repeats the plan), run {path}");
     let kinds = describe_kinds(spec);
@@ -175,7 +118,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     }
     let roles = Vec::from_iter(capabilities.roles.iter().filter(|role| !role.name.is_empty()).cloned());
     if options.auto_time {
-        let (count, minutes) = (session.plan.faults.len(), Options::AUTO_TIME_MAX.as_secs() / 60);
+        let (count, minutes) = (session.plan.entries.len(), Options::AUTO_TIME_MAX.as_secs() / 60);
         screen.say(&format!("time: until {count} episodes have run, at most {minutes} minutes"));
     }
     let speed = Some(options.speed()).filter(|speed| speed.is_fast());
@@ -210,7 +153,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     };
     let outside = run.outside.as_ref();
     let dir = Some(run.session.dir.path());
-    run.session.report_error(confine(outside, dir, || run.perform(&mut facts.course)));
+    run.session.report_error(confine(outside, dir, || run.perform(&mut facts.stats)));
     if let Some(warning) = outside.and_then(confined::warning) {
         run.session.warn(warning);
     }
@@ -226,7 +169,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         keeps_real_time: options.speed.is_some_and(|speed| !speed.is_fast()),
     };
     for fault in &*run.session.events.verified.locked() {
-        *run.coverage.locked().faults.entry(fault.kind.name.to_owned()).or_default() += 1;
+        *run.coverage.locked().faults.entry(fault.kind.name().to_owned()).or_default() += 1;
     }
     let coverage = Some((run.coverage.locked().clone(), expected));
     let summary = confine(outside, dir, || run.session.conclude(facts, coverage, budget))?;
@@ -251,10 +194,10 @@ fn expected_kinds(spec: &TestSpec, roles: &[NodeRole]) -> KindSet {
     } else {
         kinds_of(&spec.entries)
     };
-    let mut expected = planned.filter(Kind::is_base);
+    let mut expected = planned.filter(FaultKind::is_base);
     // A focused run is one of many, which cover the kinds between them.
     if has_episodes(&spec.entries) && spec.options.varies(Variation::Episodes) {
-        expected = expected.filter(|kind| spec.options.first.iter().any(|name| name == kind.name));
+        expected = expected.filter(|kind| spec.options.first.iter().any(|name| name == kind.name()));
     }
     // A written fault that does not happen is reported with its own reason.
     if !spec.is_written {
@@ -286,7 +229,7 @@ fn describe_roles(roles: &[NodeRole]) -> Vec<String> {
 /// Refuses admin faults if the system under test has no admin API.
 fn check_changes(settings: &Settings, system: &dyn System) -> anyhow::Result<()> {
     let change = settings.faults.iter().find(|kind| kind.is_change());
-    match (change, system.steward()) {
+    match (change, system.admin()) {
         (Some(kind), None) => anyhow::bail!(
             "fault `{kind}` is unavailable: {} has no API for membership changes or leadership transfer\n\
              hint: leave `{kind}` out of --faults",

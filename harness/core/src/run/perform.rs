@@ -398,7 +398,7 @@ impl Run<'_> {
         let (elapsed, time) = (seconds(millis(elapsed) / 100 * 100), seconds(millis(self.time())));
         let position = match self.spec.options.auto_time {
             true => {
-                let (done, all) = (self.coverage.locked().episodes.len(), self.session.plan.faults.len());
+                let (done, all) = (self.coverage.locked().episodes.len(), self.session.plan.entries.len());
                 format!("{elapsed}, episode {} of {all}", all.min(done + 1))
             }
             false if is_extended => format!("{elapsed} of at most {}", seconds(millis(self.time_limit()))),

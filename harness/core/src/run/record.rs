@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::Run;
 use crate::artifacts::{Event, StoreError};
-use crate::plan::{Entry, Item, PlannedFault, Script, TIME_MS_MIN, has_episodes};
+use crate::plan::{Entry, Item, Script, TIME_MS_MIN, has_episodes};
 use crate::threads::Lock;
 
 impl Run<'_> {
     pub(super) fn write_planned(&self) -> Result<(), StoreError> {
-        self.write_schedule(self.session.plan.faults.clone(), None, "as planned")
+        self.write_schedule(self.session.plan.entries.clone(), None, "as planned")
     }
 
     /// Missed faults are kept as planned. Faults whose time never came are left out.
@@ -18,7 +18,7 @@ impl Run<'_> {
         let mut faults = if has_episodes { self.episodes_as_executed() } else { self.faults_as_executed()? };
         faults.sort_by_key(|planned| planned.at_ms);
         // From here on, the run is one of the length that it turned out to have.
-        let end_ms = faults.iter().map(PlannedFault::until_ms).fold(TIME_MS_MIN, u64::max);
+        let end_ms = faults.iter().map(Entry::until_ms).fold(TIME_MS_MIN, u64::max);
         // Timed faults extend a run when they wait for a count of operations.
         let may_extend = self.spec.may_extend || !has_episodes;
         let is_extended =
@@ -32,11 +32,11 @@ impl Run<'_> {
         self.write_schedule(faults, time_ms, "as executed; `ordeal run --schedule` runs it again")
     }
 
-    fn episodes_as_executed(&self) -> Vec<PlannedFault> {
+    fn episodes_as_executed(&self) -> Vec<Entry> {
         let spans = &self.coverage.locked().episodes;
         let mut executed = Vec::new();
         for (span, episode) in spans.iter().zip(self.executed_episodes.locked().iter()) {
-            executed.push(PlannedFault::from(Entry {
+            executed.push(Entry::from(Entry {
                 at_ms: self.spec.entries[0].at_ms + (span.from_ns - spans[0].from_ns) / 1_000_000,
                 for_ms: (span.until_ns - span.from_ns).div_ceil(1_000_000),
                 trigger: None,
@@ -46,13 +46,13 @@ impl Run<'_> {
         executed
     }
 
-    fn faults_as_executed(&self) -> Result<Vec<PlannedFault>, StoreError> {
+    fn faults_as_executed(&self) -> Result<Vec<Entry>, StoreError> {
         let mut executed = Vec::new();
         for event in self.session.dir.read_events()? {
             match event {
                 Event::FaultBegan { done: Some(done), .. } => executed.push(done),
                 Event::FaultMissed { fault, .. } => {
-                    executed.extend(self.session.plan.faults.get(fault).cloned());
+                    executed.extend(self.session.plan.entries.get(fault).cloned());
                 }
                 _ => {}
             }
@@ -62,7 +62,7 @@ impl Run<'_> {
 
     fn write_schedule(
         &self,
-        faults: Vec<PlannedFault>,
+        faults: Vec<Entry>,
         time_ms: Option<u64>,
         comment: &str,
     ) -> Result<(), StoreError> {

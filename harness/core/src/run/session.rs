@@ -41,13 +41,13 @@ const SIGNAL_DELAY_MAX: Duration = Duration::from_secs(1);
 pub struct Session<'a> {
     pub plan: Plan,
     pub dir: RunDir,
-    pub(crate) origin: Instant,
+    pub origin: Instant,
     pub recorder: Arc<Recorder>,
     pub events: EventLog,
     pub system: Arc<dyn System>,
-    pub(crate) names: NodeNames,
+    pub names: NodeNames,
     pub screen: &'a Screen,
-    pub(crate) interrupt: &'a Interrupt,
+    pub interrupt: &'a Interrupt,
     /// Set when clients and faults must stop.
     pub stop: &'a Latch,
     /// Whether its cluster is prepared for function stalls.
@@ -222,12 +222,12 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the node that joins during the run, if the system admits one.
-    pub(crate) fn spare(&self) -> Option<NodeId> {
+    pub fn spare(&self) -> Option<NodeId> {
         self.plan.settings.spare().filter(|_| self.system.capabilities().admits_spares)
     }
 
     /// Fails once an external client or a Maelstrom node has broken the protocol.
-    pub(crate) fn check_clients(&self) -> anyhow::Result<()> {
+    pub fn check_clients(&self) -> anyhow::Result<()> {
         self.system.check_protocol()
     }
 
@@ -264,7 +264,7 @@ impl<'a> Session<'a> {
     }
 
     /// Records that the workload has run to its end, final reads included.
-    pub(crate) fn complete_workload(&self) {
+    pub fn complete_workload(&self) {
         self.is_workload_complete.store(true, Ordering::Relaxed);
     }
 
@@ -277,7 +277,7 @@ impl<'a> Session<'a> {
 
     /// Records crashes that are not yet known, and returns whether there were any. Each is an event, but crashes that
     /// differ only in nodes and numbers are one problem.
-    pub(crate) fn report_crashes(&self, cluster: &Cluster) -> bool {
+    pub fn report_crashes(&self, cluster: &Cluster) -> bool {
         let mut reported = self.reported_crashes.locked();
         let new = || {
             let mut crashes = cluster.crashes();
@@ -304,7 +304,7 @@ impl<'a> Session<'a> {
             reported.push(crash.clone());
             if !crash.is_corruption() {
                 let Crash { node, cause, last_lines, .. } = crash;
-                let event = Event::Crashed { at_ns, node, how: cause, last_words: last_lines };
+                let event = Event::Crashed { at_ns, node, how: cause, stderr_tail: last_lines };
                 self.report_error(self.events.write(&event).map_err(Into::into));
             }
         }
@@ -317,18 +317,18 @@ impl<'a> Session<'a> {
         has_crashes
     }
 
-    pub(crate) fn has_problem(&self, cause: Cause) -> bool {
+    pub fn has_problem(&self, cause: Cause) -> bool {
         self.problems.locked().iter().any(|problem| problem.cause == cause)
     }
 
     /// Returns the signature of the first problem with this cause.
-    pub(crate) fn first_signature(&self, cause: Cause) -> Option<String> {
+    pub fn first_signature(&self, cause: Cause) -> Option<String> {
         let problems = self.problems.locked();
         let problem = problems.iter().find(|problem| problem.cause == cause)?;
         Some(problem.signature.clone())
     }
 
-    pub(crate) fn has_problems(&self) -> bool {
+    pub fn has_problems(&self) -> bool {
         !self.problems.locked().is_empty()
     }
 }

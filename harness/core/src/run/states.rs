@@ -79,7 +79,7 @@ impl Run<'_> {
             installation: system.snapshot_marker().is_some()
                 && (1..=super::nemesis::episodes::SHORT_LAG_MAX).contains(&capabilities.snapshot_lag)
                 && settings.nodes >= 3
-                && self.spec.kinds.can_inject(FaultKind::Kill.base()),
+                && self.spec.kinds.can_inject(FaultKind::Kill),
         }
     }
 

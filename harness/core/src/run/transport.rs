@@ -17,7 +17,7 @@ use crate::system::printable;
 use crate::workload::maelstrom::MaelstromClients;
 use crate::workload::{Clients, Part, Workers};
 
-pub(crate) trait Transport: Send + Sync {
+pub trait Transport: Send + Sync {
     /// Returns the lines with which a run begins. `faults` lists its fault kinds, and `run` names its directory.
     fn introduce(&self, spec: &TestSpec, choice: &Choice, faults: &str, run: String) -> Vec<String>;
 
@@ -44,18 +44,18 @@ pub(crate) trait Transport: Send + Sync {
 }
 
 /// The circumstances in which clients start.
-pub(crate) struct Start<'a> {
-    pub(crate) session: &'a Session<'a>,
-    pub(crate) cluster: &'a Cluster,
+pub struct Start<'a> {
+    pub session: &'a Session<'a>,
+    pub cluster: &'a Cluster,
     /// Whether some of them are pinned to nodes.
-    pub(crate) is_aimed: bool,
-    pub(crate) give_up: &'a dyn Fn() -> bool,
+    pub is_aimed: bool,
+    pub give_up: &'a dyn Fn() -> bool,
     /// Restarts the nodes that were allowed to exit, and have.
-    pub(crate) restart_exited: &'a dyn Fn(),
+    pub restart_exited: &'a dyn Fn(),
 }
 
 /// Nodes that listen on sockets, with one thread for each client.
-pub(crate) struct Sockets;
+pub struct Sockets;
 
 impl Transport for Sockets {
     fn introduce(&self, spec: &TestSpec, choice: &Choice, faults: &str, run: String) -> Vec<String> {

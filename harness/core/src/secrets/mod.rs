@@ -33,7 +33,7 @@ pub use self::files::{
     change_history_line, files_in, mask_image, mask_tree, names_in_file, with_restored_image, write,
 };
 use self::matcher::{Matcher, Precision};
-pub(crate) use self::registry::Lifetime;
+pub use self::registry::Lifetime;
 use self::registry::Registry;
 pub use self::sources::{Marks, is_script};
 pub use self::tables::{mask_table, restore_table};
@@ -68,12 +68,12 @@ pub fn parse_command(text: &str) -> Result<String, Infallible> {
 }
 
 /// Returns a name for some bytes, against which other users cannot test a guess of them.
-pub(crate) fn id_of(bytes: &[u8]) -> String {
+pub fn id_of(bytes: &[u8]) -> String {
     vault::id(bytes)
 }
 
 /// Returns whether a secret of this name has been marked.
-pub(crate) fn has_name(name: &str) -> bool {
+pub fn has_name(name: &str) -> bool {
     REGISTRY.locked().has_name(&placeholder::variable_name(name))
 }
 

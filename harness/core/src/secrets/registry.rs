@@ -19,7 +19,7 @@ pub(super) struct Secret {
 
 /// Whether the vault gets a secret whenever it is masked. It always gets what an exact copy needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lifetime {
+pub enum Lifetime {
     /// No stored setting is expected to hold it, so its masks are for good.
     Process,
     Kept,

@@ -219,7 +219,7 @@ impl Marks {
     }
 
     /// Takes a value that is known to be a secret.
-    pub(crate) fn secret(&mut self, name: &str, value: impl AsRef<[u8]>, lifetime: Lifetime) {
+    pub fn secret(&mut self, name: &str, value: impl AsRef<[u8]>, lifetime: Lifetime) {
         let text = String::from_utf8_lossy(value.as_ref());
         if placeholder::is_in(&text) {
             return;

@@ -162,16 +162,15 @@ pub struct Capabilities {
     /// again with an empty data directory.
     pub admits_spares: bool,
     /// Whether such a node can get a group of its own.
-    #[doc(hidden)]
     pub creates_groups: bool,
     /// The names of its maintenance actions, such as a compaction.
     pub actions: Vec<String>,
     /// Its kinds of node, those that serve clients first. Empty if all nodes are alike and take every fault.
     pub roles: Vec<NodeRole>,
     /// All names of each node and job, the host name first, if it has roles.
-    pub(crate) host_names: BTreeMap<NodeId, Vec<String>>,
+    pub host_names: BTreeMap<NodeId, Vec<String>>,
     /// The number of processes of each node that has several.
-    pub(crate) process_counts: BTreeMap<NodeId, usize>,
+    pub process_counts: BTreeMap<NodeId, usize>,
     /// Why its nodes cannot start on copies of their disks, which the audit needs.
     pub copy_obstacle: Option<String>,
     /// Whether its workload is the user's own commands, which may outlast the faults and make their own checks.
@@ -180,7 +179,7 @@ pub struct Capabilities {
 
 impl Capabilities {
     /// Returns the number of processes that the harness starts on a node.
-    pub(crate) fn process_count(&self, node: NodeId) -> usize {
+    pub fn process_count(&self, node: NodeId) -> usize {
         self.process_counts.get(&node).copied().unwrap_or(1)
     }
 }

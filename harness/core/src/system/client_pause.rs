@@ -7,23 +7,23 @@ use crate::op::Client;
 use crate::threads::Lock;
 
 #[derive(Default)]
-pub(crate) struct Pause {
+pub struct Pause {
     /// The remainder of the paused clients' numbers when divided by two, and how many of them are waiting.
     state: Mutex<(Option<usize>, usize)>,
     ended: Condvar,
 }
 
 impl Pause {
-    pub(crate) fn begin(&self, is_odd: bool) {
+    pub fn begin(&self, is_odd: bool) {
         self.state.locked().0 = Some(is_odd.into());
     }
 
-    pub(crate) fn waiting(&self) -> usize {
+    pub fn waiting(&self) -> usize {
         self.state.locked().1
     }
 
     /// Returns the number of clients that were waiting.
-    pub(crate) fn end(&self) -> usize {
+    pub fn end(&self) -> usize {
         let mut state = self.state.locked();
         state.0 = None;
         self.ended.notify_all();
@@ -31,7 +31,7 @@ impl Pause {
     }
 
     /// Waits for as long as the client with this number is paused.
-    pub(crate) fn obey(&self, number: usize, client: &mut dyn Client) {
+    pub fn obey(&self, number: usize, client: &mut dyn Client) {
         let (mut state, is_paused) =
             (self.state.locked(), |state: &mut (_, usize)| state.0 == Some(number % 2));
         if is_paused(&mut state) {

@@ -28,7 +28,7 @@ pub struct KeyValueClient {
 }
 
 /// Stays with one node until an operation does not succeed, then sends the next operation to the next node.
-pub(crate) struct RoundRobin {
+pub struct RoundRobin {
     clients: Vec<(NodeId, Box<dyn Client>)>,
     first: usize,
     current: usize,
@@ -67,7 +67,7 @@ impl Client for KeyValueClient {
 }
 
 impl RoundRobin {
-    pub(crate) fn new(clients: Vec<(NodeId, Box<dyn Client>)>, first: NodeId) -> RoundRobin {
+    pub fn new(clients: Vec<(NodeId, Box<dyn Client>)>, first: NodeId) -> RoundRobin {
         assert!(!clients.is_empty(), "a client needs at least one node");
         let current = clients.iter().position(|(node, _)| *node == first).unwrap_or(0);
         RoundRobin { clients, first: current, current, answered: None }

@@ -30,11 +30,11 @@ pub struct MaelstromSystem {
     /// The neighbours of each node, which the broadcast workload sends after `init`.
     topology: Option<Value>,
     capabilities: Capabilities,
-    pub(crate) router: Arc<Router>,
+    pub router: Arc<Router>,
 }
 
 impl MaelstromSystem {
-    pub(crate) fn new(
+    pub fn new(
         bin: PathBuf,
         args: Vec<String>,
         topology: Option<Value>,
@@ -59,7 +59,7 @@ impl MaelstromSystem {
     }
 
     /// Starts nodes with `spawn`, and sends them `init`.
-    pub(crate) fn spawn(
+    pub fn spawn(
         &self,
         nodes: &[NodeId],
         spawn: impl Fn(NodeId) -> anyhow::Result<()>,
@@ -73,7 +73,7 @@ impl MaelstromSystem {
     }
 
     /// Waits for the replies to `init`, and to `topology` if the workload has one. An error of `check` ends the wait.
-    pub(crate) fn finish_start(
+    pub fn finish_start(
         &self,
         nodes: &[NodeId],
         init: Handshake,
@@ -150,7 +150,7 @@ impl System for MaelstromSystem {
 }
 
 /// Returns the error for a request whose only reply did not name it.
-pub(crate) fn stray_reply(origin: &Origin, kind: &str) -> String {
+pub fn stray_reply(origin: &Origin, kind: &str) -> String {
     origin.error(
         &format!("sent a malformed reply to `{kind}`, without the right `in_reply_to`"),
         "copy the request's `msg_id` to `in_reply_to` in the body of the reply",
@@ -182,7 +182,7 @@ fn handshake_timeout() -> Duration {
 }
 
 /// One round of requests during start-up.
-pub(crate) struct Handshake {
+pub struct Handshake {
     kind: &'static str,
     replies: mpsc::Receiver<(u64, Reply)>,
     /// By client: the node, its name, and a message that looked like its reply.

@@ -3,19 +3,18 @@
 //! [`ExternalSystem`] is any system that a TOML file describes, and
 //! [`MaelstromSystem`] is a node that was written for Maelstrom.
 
-pub(crate) mod build;
+pub mod build;
 mod capabilities;
-pub(crate) mod client_pause;
+pub mod client_pause;
 mod clients;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod external;
-mod fault_list;
-pub(crate) mod maelstrom;
-pub(crate) mod rotating_file;
-pub(crate) mod sdk;
+pub mod external;
+pub mod faults;
+pub mod maelstrom;
+pub mod rotating_file;
+pub mod sdk;
 mod signals;
-pub(crate) mod stack_trace;
-pub(crate) mod uncaught;
+pub mod stack_trace;
+pub mod uncaught;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -26,9 +25,9 @@ use std::time::Duration;
 use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveStage, NodeId, ReadLevel};
 use ordeal_history::{Call, Outcome};
 
-pub(crate) use crate::text::{printable, quote_tail};
+pub use crate::text::{printable, quote_tail};
 pub use capabilities::{Capabilities, Copies, Feature, NodeRole};
-pub(crate) use clients::RoundRobin;
+pub use clients::RoundRobin;
 pub use clients::{KeyValueClient, Routing};
 pub use external::ExternalSystem;
 pub use maelstrom::MaelstromSystem;
@@ -36,9 +35,6 @@ pub use sdk::{Assertion, AssertionFailure, Assertions};
 pub use signals::FatalSignal;
 
 use crate::op::Client;
-
-#[doc(hidden)]
-pub use crate::compat::Steward;
 
 const NO_SHARDS: &str = "the system cannot migrate shards";
 
@@ -181,7 +177,7 @@ pub trait System: Send + Sync {
     }
 
     /// Returns the API for membership changes and leadership transfer, or `None` if the system has none.
-    fn steward(&self) -> Option<&dyn ClusterAdmin> {
+    fn admin(&self) -> Option<&dyn ClusterAdmin> {
         None
     }
 
@@ -320,20 +316,18 @@ pub trait ClusterAdmin: Send + Sync {
     }
 
     /// Like [`ClusterAdmin::leave`], but waits until no migration needs the group's nodes.
-    #[doc(hidden)]
     fn dissolve_group(&self, _contact: &Contact, _group: u32) -> Result<String, String> {
         Err(NO_SHARDS.to_owned())
     }
 
     /// Creates a group on one node, or lets it rejoin, and returns the evidence once it has its share of the shards.
-    #[doc(hidden)]
     fn create_group(&self, _contact: &Contact, _group: u32, _node: NodeId) -> Result<String, String> {
         Err(NO_SHARDS.to_owned())
     }
 }
 
 /// Removes the groups in which only `node` votes from all views. No other node joins such a group, and `node` cannot leave it.
-pub(crate) fn forget_own_groups(views: &mut BTreeMap<NodeId, NodeView>, node: NodeId) {
+pub fn forget_own_groups(views: &mut BTreeMap<NodeId, NodeView>, node: NodeId) {
     let mut shared = Vec::new();
     for replica in views.values().flat_map(|view| &view.groups) {
         if replica.voters.iter().any(|voter| *voter != node) {

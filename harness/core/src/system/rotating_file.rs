@@ -9,7 +9,7 @@ const BYTES_MAX: u64 = 8 << 20;
 const OLD_SUFFIX: &str = ".old";
 
 #[derive(Debug)]
-pub(crate) struct RotatingFile {
+pub struct RotatingFile {
     path: PathBuf,
     /// Where the previous file goes.
     old_path: PathBuf,
@@ -19,33 +19,33 @@ pub(crate) struct RotatingFile {
 
 impl RotatingFile {
     /// Opens the file for appending.
-    pub(crate) fn open(path: &Path) -> io::Result<RotatingFile> {
+    pub fn open(path: &Path) -> io::Result<RotatingFile> {
         RotatingFile::open_beside(path, "")
     }
 
     /// Opens the file whose name is that of a log and a suffix. So is the name of its previous file.
-    pub(crate) fn open_beside(log: &Path, suffix: &str) -> io::Result<RotatingFile> {
+    pub fn open_beside(log: &Path, suffix: &str) -> io::Result<RotatingFile> {
         let path = with_suffix(log, suffix);
         let file = File::options().create(true).append(true).open(&path)?;
         let old_path = with_suffix(&with_suffix(log, OLD_SUFFIX), suffix);
         Ok(RotatingFile { bytes: file.metadata()?.len(), path, old_path, file })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Returns the size of the current file.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
     }
 
     /// Appends, after a rotation if the file is full.
-    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.is_full() {
             self.rotate()?;
         }
@@ -53,14 +53,14 @@ impl RotatingFile {
         self.file.write_all(bytes)
     }
 
-    pub(crate) fn rotate(&mut self) -> io::Result<()> {
+    pub fn rotate(&mut self) -> io::Result<()> {
         fs::rename(&self.path, &self.old_path)?;
         self.file = File::options().create(true).append(true).open(&self.path)?;
         self.bytes = 0;
         Ok(())
     }
 
-    pub(crate) fn clear(&mut self) -> io::Result<()> {
+    pub fn clear(&mut self) -> io::Result<()> {
         self.bytes = 0;
         self.file.set_len(0)
     }

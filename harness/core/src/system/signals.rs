@@ -51,13 +51,13 @@ impl FatalSignal {
     const ALL: [FatalSignal; 4] = [Self::Segv, Self::Bus, Self::Ill, Self::Fpe];
 
     /// Returns the signal that ended a process. A shell reports that of its child as 128 plus the number.
-    pub(crate) fn of_status(status: ExitStatus) -> Option<FatalSignal> {
+    pub fn of_status(status: ExitStatus) -> Option<FatalSignal> {
         let number = status.signal().or_else(|| Some(status.code()? - 128))?;
         Self::ALL.into_iter().find(|it| it.signal() as i32 == number)
     }
 
     /// Returns the signal that a line of output reports.
-    pub(crate) fn of_line(line: &str) -> Option<FatalSignal> {
+    pub fn of_line(line: &str) -> Option<FatalSignal> {
         static REPORT: LazyLock<Regex> =
             LazyLock::new(|| Regex::new(&REPORTS.join("|")).expect("constant patterns"));
         // Every line of every node comes here, so most must be dismissed without the slower search.

@@ -12,7 +12,7 @@ use regex_lite::Regex;
 use super::{printable, stack_trace};
 
 /// Every header has one of these, so a log without them need not be read line by line.
-pub(crate) const HEADER_WORDS: [&str; 6] = [
+pub const HEADER_WORDS: [&str; 6] = [
     "xception in thread",
     "in thread started by",
     "exception was never retrieved",
@@ -21,7 +21,7 @@ pub(crate) const HEADER_WORDS: [&str; 6] = [
     "terminated abnormally: ",
 ];
 /// The most lines of a report that are read.
-pub(crate) const REPORT_LINES_MAX: usize = 200;
+pub const REPORT_LINES_MAX: usize = 200;
 /// The lines between a header and its first frame, for a long message or the output of other threads.
 const GAP_LINES_MAX: usize = 10;
 const NAME_CHARS_MAX: usize = 40;
@@ -49,13 +49,13 @@ static HEADERS: LazyLock<Vec<(Regex, Runtime)>> = LazyLock::new(|| {
 
 /// A report of an uncaught error. Its texts are safe for a terminal.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Uncaught {
+pub struct Uncaught {
     /// The thread or task that has died, such as `thread "raft"`.
-    pub(crate) subject: String,
+    pub subject: String,
     /// The error and the frame that raised it.
-    pub(crate) error: String,
+    pub error: String,
     /// The lines of the report.
-    pub(crate) lines: Vec<String>,
+    pub lines: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,12 +69,12 @@ enum Runtime {
 }
 
 /// Returns whether a report may start with this line.
-pub(crate) fn may_be_header(line: &str) -> bool {
+pub fn may_be_header(line: &str) -> bool {
     HEADER_WORDS.iter().any(|words| line.contains(words))
 }
 
 /// Reads the report that starts at the first of `lines`, if one does. Unrelated lines may follow it.
-pub(crate) fn read(lines: &[&str]) -> Option<Uncaught> {
+pub fn read(lines: &[&str]) -> Option<Uncaught> {
     let (&header, rest) = lines.split_first()?;
     let (found, runtime) =
         HEADERS.iter().find_map(|(regex, runtime)| Some((regex.captures(header)?, *runtime)))?;

@@ -35,7 +35,7 @@ impl Interrupt {
     }
 
     /// Like [`watch`](Self::watch). The first caller in a process decides which `notice` a signal prints.
-    pub(crate) fn watch_with_notice(stop: Arc<Latch>, notice: &'static str) -> std::io::Result<Interrupt> {
+    pub fn watch_with_notice(stop: Arc<Latch>, notice: &'static str) -> std::io::Result<Interrupt> {
         static WATCH: Mutex<Option<Interrupt>> = Mutex::new(None);
         let mut installed = WATCH.locked();
         if installed.is_none() {

@@ -19,7 +19,7 @@ pub struct Screen {
     spinner: Option<ProgressBar>,
     last_plain: Mutex<Instant>,
     silent: bool,
-    pub(crate) waits: Waits,
+    pub waits: Waits,
 }
 
 impl Screen {

@@ -178,14 +178,14 @@ impl Measurements<'_> {
             name: span.name.clone(),
             began_ns,
             ended_ns,
-            absence: Unavailability {
+            metrics: Unavailability {
                 first: Some(self.first(began_ns)),
                 gap: self.gap(began_ns, effect_ns),
                 lost_permille: before.map(|before| self.lost(began_ns, ended_ns, before)),
                 recover: recovery.map(|recovery| recovery.longest),
                 normal,
             },
-            beside: others.map(|other| other.fault).take(FaultUnavailability::BESIDE_MAX).collect(),
+            concurrent: others.map(|other| other.fault).take(FaultUnavailability::CONCURRENT_MAX).collect(),
         }
     }
 

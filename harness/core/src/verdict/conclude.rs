@@ -7,7 +7,7 @@ use super::check as words;
 use super::history_check::HistoryCheck;
 use super::metrics::{Metrics, metrics, window};
 use super::requests::requests;
-use super::require::{Required, check_limits};
+use super::require::{Required, check_requirements};
 use super::stop::{self, SavedFile};
 use super::untested::no_effect_warning;
 use super::workload::{RunCheck, check_run};
@@ -20,7 +20,7 @@ use crate::artifacts::{
 use crate::exit::Cause;
 use crate::lab::LabKind;
 use crate::lab::net::impairment::{JOURNAL, Window};
-use crate::plan::released::has_episodes;
+use crate::plan::has_episodes;
 use crate::plan::{FaultKind, Plan};
 use crate::problem::signature::{normalize, signature};
 use crate::problem::{Problem, ProblemKind};
@@ -50,7 +50,7 @@ pub struct RunFacts {
     /// The number of operations that must complete.
     pub require_ops: Option<usize>,
     /// Measurements from the end of the run.
-    pub course: RunStats,
+    pub stats: RunStats,
     /// A scenario's measurements and limits.
     pub measures: Vec<Measure>,
     /// A scenario's traffic counts.
@@ -113,7 +113,7 @@ pub fn conclude(
 
 /// Like [`conclude`], with the `problems` found so far. If the workload `is_complete`, its history is judged whatever
 /// else has failed, such as a node.
-pub(crate) fn conclude_run(
+pub fn conclude_run(
     dir: &RunDir,
     mut facts: RunFacts,
     mut problems: Vec<Problem>,
@@ -149,7 +149,8 @@ pub(crate) fn conclude_run(
     let run_metrics = metrics(&checked.history, window(&events, &checked.history));
     let unavailability = unavailability(&plan, &events, &*requests(dir, &checked.history)?);
     let kinds = LoggedKinds::read(dir);
-    let required = check_limits(&dir.read_limits()?, unavailability.as_deref().unwrap_or_default(), &kinds);
+    let required =
+        check_requirements(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default(), &kinds);
     let verdict = verdict(&facts, &check, &problems);
     add_problems_of_history(&mut problems, &check, &events);
     problems.extend(missed_limits(&facts, &run_metrics, &required));
@@ -297,10 +298,10 @@ fn summarize(
         latency_ms: metrics.latency,
         gap_longest_ms: metrics.gap_longest_ms,
         keys: check.keys,
-        keys_unread: facts.course.keys_unread,
+        keys_unread: facts.stats.keys_unread,
         availability: None,
         stopped: stop::stop_of(events).cloned(),
-        recovery_ms: facts.course.recovery_ms,
+        recovery_ms: facts.stats.recovery_ms,
         check_ms: checked.report.elapsed_ms,
         anomalies_count: checked.report.anomalies.len().max(check.anomalies.len()),
         anomalies: check.anomalies.clone(),
@@ -365,8 +366,8 @@ fn missed_limits(facts: &RunFacts, metrics: &Metrics, required: &Required) -> Ve
 /// Counts the planned and verified faults of each kind.
 fn fault_counts(plan: &Plan, events: &[Event], spans: &[FaultSpan]) -> Vec<FaultCount> {
     // Scripts and episodes choose their faults as they run.
-    let is_reactive = plan.scenario.is_some() || has_episodes(&plan.faults);
-    let counts = FaultKind::ALL.into_iter().map(|kind| {
+    let is_reactive = plan.scenario.is_some() || has_episodes(&plan.entries);
+    let counts = FaultKind::families().map(|kind| {
         let of_kind = || spans.iter().filter(move |span| span.kind == kind);
         let verified = of_kind().count();
 

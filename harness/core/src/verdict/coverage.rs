@@ -6,7 +6,7 @@ use super::Concluded;
 use crate::artifacts::{Coverage, Event, spans};
 
 /// Adds those counts to the ones that the nemesis observed.
-pub(crate) fn complete(coverage: &mut Coverage, run: &Concluded) {
+pub fn complete(coverage: &mut Coverage, run: &Concluded) {
     // The leaders are recorded once before the clients start. A system may have several, one for each shard.
     let (mut groups, mut has_begun) = (BTreeMap::new(), false);
     let is_change = |event: &&Event| {

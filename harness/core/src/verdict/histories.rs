@@ -35,7 +35,7 @@ pub struct RunHistory {
 }
 
 /// Returns the record of a run with these workloads.
-pub(crate) fn record_of(workloads: &[Entry]) -> WorkloadRecord {
+pub fn record_of(workloads: &[Entry]) -> WorkloadRecord {
     let history = |entry: &Entry| HistoryRecord {
         workload: entry.workload().name().to_owned(),
         key_value: entry.is_key_value(),
@@ -96,7 +96,7 @@ pub fn phase_ns(events: &[Event], name: &str) -> Option<u64> {
 
 impl RunHistory {
     /// Returns a history that is not part of a run.
-    pub(crate) fn alone(entry: &Entry, recording: Recording, final_from_ns: u64) -> RunHistory {
+    pub fn alone(entry: &Entry, recording: Recording, final_from_ns: u64) -> RunHistory {
         let record = record_of(std::slice::from_ref(entry)).histories.remove(0);
         let model = entry.workload().checker().model();
         RunHistory {
@@ -127,7 +127,7 @@ impl RunHistory {
     }
 
     /// Like [`RunHistory::rows`], with the whole values of the `cited` operations.
-    pub(crate) fn rows_citing(&self, cited: &[u64]) -> anyhow::Result<Vec<Row>> {
+    pub fn rows_citing(&self, cited: &[u64]) -> anyhow::Result<Vec<Row>> {
         let mut rows =
             self.recording.rows(self.model.as_ref().is_some_and(ModelKind::is_transactional), cited)?;
         for row in rows.iter_mut().filter(|_| self.record.workload == commands::WORKLOAD) {

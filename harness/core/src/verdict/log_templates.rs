@@ -4,7 +4,7 @@ use crate::artifacts::LogLine;
 use crate::mask;
 
 /// Further templates are ignored, which bounds the memory.
-pub(crate) const TEMPLATES_MAX: usize = 20_000;
+pub const TEMPLATES_MAX: usize = 20_000;
 /// The name of a thread and a logger can fill the first hundred characters of a line.
 const TEMPLATE_CHARS: usize = 240;
 /// The prefix of a line is looked for in this many bytes.
@@ -48,19 +48,19 @@ const WORDS: [(&[&str], f64); 3] = [
 ];
 
 /// Returns the template of a line that begins a message of a node.
-pub(crate) fn template(line: &LogLine) -> Option<String> {
+pub fn template(line: &LogLine) -> Option<String> {
     template_of(line, &line.text)
 }
 
 /// Returns how alarming the words of a template are.
-pub(crate) fn weight(template: &str) -> f64 {
+pub fn weight(template: &str) -> f64 {
     let text = template.to_lowercase();
     let matched = WORDS.iter().find(|(words, _)| words.iter().any(|word| text.contains(word)));
     matched.map_or(0.0, |(_, weight)| *weight)
 }
 
 /// Returns whether a line speaks of dropped or damaged data, or of a crash.
-pub(crate) fn is_grave(line: &str) -> bool {
+pub fn is_grave(line: &str) -> bool {
     weight(line) >= WORDS[0].1
 }
 
@@ -70,7 +70,7 @@ pub(super) fn message_template(line: &LogLine) -> Option<String> {
 }
 
 /// Returns a line without the time, the thread and the logger at its start.
-pub(crate) fn message(line: &str) -> &str {
+pub fn message(line: &str) -> &str {
     let start = &line[..line.floor_char_boundary(PREFIX_BYTES_MAX)];
     if let Some(at) = MESSAGE_FIELDS.iter().find_map(|field| Some(start.find(field)? + field.len())) {
         return &line[at..];

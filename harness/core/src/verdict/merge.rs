@@ -114,7 +114,6 @@ impl PartialCheck {
     }
 
     /// Merges the parts, and also returns the effect of the gravest anomaly.
-    #[doc(hidden)]
     pub fn finish_with_impact(mut self, spans: &[FaultSpan]) -> (MergedCheck, Option<Impact>) {
         let report = Report::of_parts(self.reports);
         self.named.sort_by_key(|operation| operation.id);

@@ -5,43 +5,41 @@
 mod availability;
 mod check;
 mod conclude;
-pub(crate) mod coverage;
+pub mod coverage;
 mod dead_threads;
-pub(crate) mod diagnosis;
+pub mod diagnosis;
 mod failing;
 mod fault_context;
 mod guarantees;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod histories;
+pub mod histories;
 mod history_check;
-pub(crate) mod impact;
+pub mod impact;
 mod interval;
-pub(crate) mod jobs;
+pub mod jobs;
 mod kept_promise;
-pub(crate) mod kind_counts;
+pub mod kind_counts;
 mod log_clues;
-pub(crate) mod log_templates;
+pub mod log_templates;
 mod mentions;
 mod merge;
 mod metrics;
 mod object_trace;
-#[expect(clippy::missing_errors_doc, reason = "exported only by `internal`")]
-pub(crate) mod requests;
-pub(crate) mod require;
+pub mod requests;
+pub mod require;
 mod roles;
 mod rules;
-pub(crate) mod speed;
+pub mod speed;
 mod stalls;
 mod stop;
 mod trace;
 mod untested;
 mod untested_loss;
-pub(crate) mod weak;
-pub(crate) mod workload;
+pub mod weak;
+pub mod workload;
 
 pub use availability::RequestLog;
 pub use check::{anomalies, full_stop, run_verdict};
-pub(crate) use conclude::conclude_run;
+pub use conclude::conclude_run;
 pub use conclude::{Concluded, RunFacts, RunStats, conclude, packets_around, reload};
 pub use diagnosis::diagnosis;
 pub use failing::{Failing, failing};
@@ -49,9 +47,6 @@ pub use guarantees::describe_guarantees;
 pub use history_check::{HistoryCheck, check_file, check_history};
 pub use merge::{MergedCheck, PartialCheck};
 pub use metrics::{Bucket, Metrics, metrics, window};
-pub use require::{Required, required};
+pub use require::Required;
 pub use stop::SavedFile;
 pub use untested::Observations;
-
-#[doc(hidden)]
-pub use crate::compat::verdict::*;

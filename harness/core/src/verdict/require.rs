@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 
 use super::weak::weakness;
 use crate::artifacts::fault_log::LoggedKinds;
-use crate::artifacts::require::Limit;
 use crate::artifacts::{
     Availability, Coverage, FaultUnavailability, Metric, Requirement, Summary, Weakness, percent,
 };
@@ -21,14 +20,11 @@ pub struct Required {
 
 /// Checks the requirements against the metrics of all faults.
 #[must_use]
-pub fn required(requirements: &[Requirement], faults: &[FaultUnavailability]) -> Required {
-    let limits: Vec<Limit> = requirements.iter().copied().map(Limit::from).collect();
-    check_limits(&limits, faults, &LoggedKinds::default())
-}
-
-/// Like [`required`], for limits on any kind.
-#[must_use]
-pub fn check_limits(limits: &[Limit], faults: &[FaultUnavailability], kinds: &LoggedKinds) -> Required {
+pub fn check_requirements(
+    limits: &[Requirement],
+    faults: &[FaultUnavailability],
+    kinds: &LoggedKinds,
+) -> Required {
     let mut required = Required::default();
     for requirement in limits {
         let mut measured = measurements(requirement, faults, kinds);
@@ -49,7 +45,7 @@ pub fn check_limits(limits: &[Limit], faults: &[FaultUnavailability], kinds: &Lo
 /// Returns the weakness of a run that has met its requirements without measuring them.
 pub(super) fn unmeasured(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
     const KIND: &str = "unmeasured-availability";
-    let requirements = summary.run_dir().read_limits().ok().filter(|all| !all.is_empty())?;
+    let requirements = summary.run_dir().read_requirements().ok().filter(|all| !all.is_empty())?;
     if coverage.commands.as_ref().is_some_and(|commands| commands.harmless_exit_code.is_none()) {
         let reason = "--require measured nothing, because the commands cannot report a failed request";
         return Some(weakness(
@@ -71,14 +67,14 @@ struct Measurement<'a> {
 }
 
 fn measurements<'a>(
-    limit: &Limit,
+    limit: &Requirement,
     faults: &'a [FaultUnavailability],
     kinds: &LoggedKinds,
 ) -> Vec<Measurement<'a>> {
     let mut measurements = Vec::new();
     for fault in faults {
         if limit.applies_to(kinds.of(fault.fault, fault.kind))
-            && let Some(value) = fault.absence.number(limit.metric)
+            && let Some(value) = fault.metrics.number(limit.metric)
         {
             measurements.push(Measurement { value, fault });
         }
@@ -86,29 +82,29 @@ fn measurements<'a>(
     measurements
 }
 
-fn is_measured(limit: &Limit, availability: &Availability, kinds: &LoggedKinds) -> bool {
+fn is_measured(limit: &Requirement, availability: &Availability, kinds: &LoggedKinds) -> bool {
     // Only the worst values cover all faults of a long run, and only the listed faults have their true kinds.
     for worst in &availability.worst {
-        if limit.applies_to(worst.kind.base()) && worst.absence.number(limit.metric).is_some() {
+        if limit.applies_to(worst.kind) && worst.metrics.number(limit.metric).is_some() {
             return true;
         }
     }
     !measurements(limit, &availability.faults, kinds).is_empty()
 }
 
-fn untested(requirement: &Limit) -> String {
+fn untested(requirement: &Requirement) -> String {
     format!("--require {requirement} was not tested: no fault has this metric")
 }
 
 /// Describes a violated requirement by its worst fault.
 fn sentence(
-    requirement: &Limit,
+    requirement: &Requirement,
     worst: &FaultUnavailability,
     others: usize,
     all: &[FaultUnavailability],
 ) -> String {
     let name = &worst.name;
-    let wait = worst.absence.wait(requirement.metric);
+    let wait = worst.metrics.wait(requirement.metric);
     let time = wait.map_or(String::new(), |wait| {
         let least = if wait.at_least { "at least " } else { "" };
         format!("{least}{}", seconds(wait.ns / 1_000_000))
@@ -125,7 +121,7 @@ fn sentence(
             format!("{shard} had no successful operation for {time} under {name}, which began at {began}")
         }
         Metric::Lost => {
-            let lost = worst.absence.lost_permille.map_or(String::new(), percent);
+            let lost = worst.metrics.lost_permille.map_or(String::new(), percent);
             format!("{lost} of the throughput was lost during {name} from {began} to {ended}")
         }
         Metric::Recover => {
@@ -134,17 +130,17 @@ fn sentence(
         Metric::Normal => format!("it took {time} from the end of {name} at {ended} to normal throughput"),
     };
     let named = |number: &usize| all.iter().find(|fault| fault.fault == *number).map(|fault| &*fault.name);
-    let beside: Vec<&str> = worst.beside.iter().filter_map(named).collect();
-    let beside = match beside.is_empty() {
+    let concurrent: Vec<&str> = worst.concurrent.iter().filter_map(named).collect();
+    let concurrent = match concurrent.is_empty() {
         true => String::new(),
-        false => format!(" (concurrent: {})", beside.join(", ")),
+        false => format!(" (concurrent: {})", concurrent.join(", ")),
     };
     let more = match others {
         0 => String::new(),
         1 => "; another fault also violates it".to_owned(),
         others => format!("; {others} other faults also violate it"),
     };
-    format!("{requirement} is violated: {description}{beside}{more}")
+    format!("{requirement} is violated: {description}{concurrent}{more}")
 }
 
 #[cfg(test)]
@@ -166,8 +162,8 @@ mod tests {
             name: format!("{kind} n{number}"),
             began_ns: 12_000_000_000,
             ended_ns: Some(14_002_000_000),
-            absence: Unavailability { recover, lost_permille, ..Unavailability::default() },
-            beside: if number == 1 { vec![2] } else { vec![] },
+            metrics: Unavailability { recover, lost_permille, ..Unavailability::default() },
+            concurrent: if number == 1 { vec![2] } else { vec![] },
         }
     }
 
@@ -177,7 +173,11 @@ mod tests {
             fault(1, FaultKind::Kill, 3_120, None),
             fault(2, FaultKind::Pause, 5_000, Some(999)),
         ];
-        let result = required(&[requirement.parse().expect("a requirement")], &faults);
+        let result = check_requirements(
+            &[requirement.parse().expect("a requirement")],
+            &faults,
+            &LoggedKinds::default(),
+        );
         assert_eq!(result.broken, Vec::from_iter(broken.map(str::to_owned)), "{requirement}");
         assert_eq!(result.untested, Vec::<String>::new(), "{requirement}");
     }
@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn an_unmeasured_requirement_gives_a_warning() {
         let wanted: Requirement = "partition.recover<1s".parse().expect("a requirement");
-        let result = required(&[wanted], &[fault(0, FaultKind::Kill, 9_000, None)]);
+        let result =
+            check_requirements(&[wanted], &[fault(0, FaultKind::Kill, 9_000, None)], &LoggedKinds::default());
         assert_eq!(result.broken, Vec::<String>::new());
         assert!(result.untested[0].contains("--require partition.recover<1s"), "{result:?}");
     }

@@ -7,7 +7,7 @@ use ordeal_history::History;
 use super::Concluded;
 use super::weak::weakness;
 use crate::artifacts::{Coverage, FaultSpan, FaultTable, Weakness, spans};
-use crate::plan::faults::stalls;
+use crate::plan::FaultKind;
 use crate::system::external::commands::Kind;
 use crate::system::{NodeRole, printable};
 
@@ -40,7 +40,7 @@ pub(super) fn count_stalls(coverage: &mut Coverage, run: &Concluded) {
     for stall in run.summary.run_dir().read_stalls() {
         let Ok(node) = stall.node.parse() else { continue };
         let role = coverage.roles.iter().find(|role| role.nodes.contains(&node)).unwrap_or(&only_role);
-        let cell = coverage.by_role.cell_mut(role, stalls::KIND.name);
+        let cell = coverage.by_role.cell_mut(role, FaultKind::Stalls.name());
         cell.faults += 1;
         cell.operations += times.in_progress((stall.at_ns, stall.until_ns));
     }

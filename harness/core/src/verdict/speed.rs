@@ -25,7 +25,7 @@ const UNKNOWN_PERCENT_MAX: usize = 20;
 const UNKNOWN_MIN: usize = 10;
 
 /// Returns a speed for a run of `time_ms` that tested little, if it spent that time waiting for timers.
-pub(crate) fn suggested(coverage: &Coverage, time_ms: u64) -> Option<u32> {
+pub fn suggested(coverage: &Coverage, time_ms: u64) -> Option<u32> {
     // A wait that saw no failover is a lower bound of the failover time.
     let wait_ms = coverage.failover_ms.or(coverage.leaderless_ms)?;
     let current = coverage.speed.as_ref().map_or(1, |speed| u64::from(speed.factor));
@@ -36,7 +36,7 @@ pub(crate) fn suggested(coverage: &Coverage, time_ms: u64) -> Option<u32> {
 }
 
 /// Returns the evidence that a speed is too high, if the cluster was not calm under load before the first fault.
-pub(crate) fn too_high(factor: u32, events: &[Event], history: &History) -> Option<Weakness> {
+pub fn too_high(factor: u32, events: &[Event], history: &History) -> Option<Weakness> {
     let from_ns = history.operations.iter().map(|operation| operation.invoked_ns).min()?;
     let calm = from_ns..first_disturbance_ns(events);
     let mut leaders = BTreeMap::new();
@@ -53,13 +53,13 @@ pub(crate) fn too_high(factor: u32, events: &[Event], history: &History) -> Opti
 }
 
 /// Returns whether all bugs that a run has found are missed deadlines.
-pub(crate) fn is_liveness_only(problems: &[Problem]) -> bool {
+pub fn is_liveness_only(problems: &[Problem]) -> bool {
     let mut bugs = problems.iter().filter(|problem| problem.is_bug());
     problems.first().is_some_and(Problem::is_bug) && bugs.all(|bug| bug.kind == ProblemKind::NotRecovered)
 }
 
 /// Makes the verdict unknown if the run only missed deadlines, and did not at speed 1.
-pub(crate) fn reconsider(summary: &mut Summary, speed: &SpeedRecord) -> Result<(), StoreError> {
+pub fn reconsider(summary: &mut Summary, speed: &SpeedRecord) -> Result<(), StoreError> {
     if !speed.is_unconfirmed() {
         return Ok(());
     }
@@ -138,7 +138,8 @@ mod tests {
         std::fs::write(&file, text).unwrap();
         let history = ordeal_history::read_file(file.path()).unwrap().history;
         let leader = |at_ns, term| Event::Leader { at_ns, group: 1, term, node: NodeId(1) };
-        let crash = Event::Crashed { at_ns: 20, node: NodeId(1), how: String::new(), last_words: Vec::new() };
+        let crash =
+            Event::Crashed { at_ns: 20, node: NodeId(1), how: String::new(), stderr_tail: Vec::new() };
         for (at_ns, term, is_high) in [(5, 2, false), (15, 1, false), (15, 2, true), (25, 2, false)] {
             let events = [leader(1, 1), leader(at_ns, term), crash.clone()];
             assert_eq!(too_high(10, &events, &history).is_some(), is_high, "term {term} at {at_ns}");

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::Concluded;
 use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
+use crate::plan::Fault;
 use crate::plan::{Entry, FaultKind, KindSet, Options, Role, Settings, TIME_MS_MAX, Victims, seconds};
 use crate::system::NodeRole;
 use crate::system::external::commands::Kind;
@@ -20,29 +21,29 @@ const NO_FAULTS: &str = "no-faults";
 /// The coverage that a run was meant to have.
 pub struct Expected {
     /// The kinds that its plan injects, given enough time.
-    pub(crate) kinds: KindSet,
+    pub kinds: KindSet,
     /// Whether another node can take over from a leader.
-    pub(crate) fails_over: bool,
+    pub fails_over: bool,
     /// The names of the user's own episodes.
-    pub(crate) own_episodes: Vec<&'static str>,
-    pub(crate) states: ExpectedStates,
+    pub own_episodes: Vec<&'static str>,
+    pub states: ExpectedStates,
     /// Whether every episode was to have a turn.
-    pub(crate) is_time_auto: bool,
+    pub is_time_auto: bool,
     /// Whether a weak run fails.
-    pub(crate) is_required: bool,
+    pub is_required: bool,
     /// Whether a flag or a file asks for speed 1, as that of a system that does not work faster must.
-    pub(crate) keeps_real_time: bool,
+    pub keeps_real_time: bool,
 }
 
 /// The states that a run is weak without.
 #[derive(Default)]
-pub(crate) struct ExpectedStates {
-    pub(crate) names: Vec<String>,
+pub struct ExpectedStates {
+    pub names: Vec<String>,
     /// Whether a follower should have installed a snapshot.
-    pub(crate) installation: bool,
+    pub installation: bool,
 }
 
-pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Vec<Weakness> {
+pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Vec<Weakness> {
     let time = &match has_drawn_episodes(run) && !expected.is_time_auto {
         true => "--time auto".to_owned(),
         false => format!("--time {}s", (3 * run.summary.settings.time_ms).min(TIME_MS_MAX).div_ceil(1_000)),
@@ -81,14 +82,14 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
 }
 
 /// Returns advice for a run that passed with few episodes, unless its weaknesses give the same.
-pub(crate) fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<String> {
+pub fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<String> {
     let is_new = coverage.weak.iter().all(|it| !it.hint.contains("--time auto") && it.kind != NO_FAULTS);
     (has_tested_little(coverage, run) && is_new && has_drawn_episodes(run) && !expected.is_time_auto)
         .then(|| "try --time auto, which gives every episode a turn".to_owned())
 }
 
 /// Returns a higher speed for a run that passed with few episodes or is weak, if it waited for timers.
-pub(crate) fn speed_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<u32> {
+pub fn speed_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<u32> {
     if expected.keeps_real_time || !has_tested_little(coverage, run) || run.summary.run_dir().is_routed() {
         return None;
     }
@@ -101,17 +102,16 @@ pub(crate) fn speed_hint(coverage: &Coverage, expected: &Expected, run: &Conclud
 }
 
 fn has_tested_little(coverage: &Coverage, run: &Concluded) -> bool {
-    coverage.episodes.len() < Options::EPISODES_MIN.min(run.plan.faults.len()) || !coverage.weak.is_empty()
+    coverage.episodes.len() < Options::EPISODES_MIN.min(run.plan.entries.len()) || !coverage.weak.is_empty()
 }
 
 fn has_drawn_episodes(run: &Concluded) -> bool {
-    run.plan.entries().iter().any(Entry::is_untimed_episode)
+    run.plan.entries.iter().any(Entry::is_untimed_episode)
 }
 
 fn missing_episodes(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
-    let mut names = BTreeSet::from_iter(
-        run.plan.entries().iter().filter_map(|entry| Some(entry.episode()?.name.clone())),
-    );
+    let mut names =
+        BTreeSet::from_iter(run.plan.entries.iter().filter_map(|entry| Some(entry.episode()?.name.clone())));
     names.retain(|name| coverage.episodes.iter().all(|episode| episode.name != *name));
     let names = Vec::from_iter(names).join(", ");
     (!names.is_empty()).then(|| weakness("missing-episodes", format!("no time for {names}"), time))
@@ -128,8 +128,7 @@ fn no_failover(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakn
         } => done.as_ref(),
         _ => None,
     });
-    let on_leader =
-        timed.filter(|it| matches!(it.fault.victims(), Some(Victims::Role { role: Role::Leader, .. })));
+    let on_leader = timed.filter(|entry| entry.fault().is_some_and(hits_leader));
     let longest_ms = coverage.leaderless_ms.or(on_leader.map(|it| it.for_ms).max().filter(|_| has_probe))?;
     let victim = if has_probe { "the leader" } else { "a node" };
     let (failover_s, probe) =
@@ -312,6 +311,10 @@ fn few_operations(
 
 pub(super) fn weakness(kind: &str, reason: impl Into<String>, hint: impl Into<String>) -> Weakness {
     Weakness { kind: kind.to_owned(), reason: reason.into(), hint: hint.into() }
+}
+
+fn hits_leader(fault: &Fault) -> bool {
+    matches!(fault.victims, Some(Victims::Role { role: Role::Leader, .. }))
 }
 
 #[cfg(test)]

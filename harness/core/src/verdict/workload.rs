@@ -100,13 +100,13 @@ pub fn anomalies_of(analysis: &Analysis, history: &History, spans: &[FaultSpan])
 }
 
 /// Checks the transactions of a run again, for the cycles that a report draws.
-pub(crate) fn isolation(history: &RunHistory, operations: &History) -> Option<IsolationReport> {
+pub fn isolation(history: &RunHistory, operations: &History) -> Option<IsolationReport> {
     history.model.as_ref().filter(|model| model.is_transactional())?;
     analyze(history, Some(operations), &|_| {}).ok()?.isolation
 }
 
 /// Checks a history without faults. Returns the verdict, the kind of the first anomaly, and a sentence.
-pub(crate) fn check_alone(history: &RunHistory) -> anyhow::Result<(Verdict, String, String)> {
+pub fn check_alone(history: &RunHistory) -> anyhow::Result<(Verdict, String, String)> {
     let check = check_one(history, history.check_own().transpose()?, &[], &|_| {})?;
     let kind = check.anomalies.first().map_or("violation", |anomaly| &anomaly.kind).to_owned();
     Ok((check.checked.report.verdict, kind, check.headline))

@@ -13,9 +13,6 @@ use super::key_workload::{Draw, KeyState, KeyWorkload};
 
 pub use super::key_workload::Accounts;
 
-#[doc(hidden)]
-pub use crate::compat::look;
-
 /// Accounts per bank. With five, two transfers often share one account and seldom both.
 const ACCOUNTS: u32 = 5;
 

@@ -26,7 +26,6 @@ pub trait Checker {
     fn check(&self, history: &Recording) -> anyhow::Result<Analysis>;
 
     /// Returns the built-in model that this is. A run that stores it can be checked without its workload.
-    #[doc(hidden)]
     fn model(&self) -> Option<ModelKind> {
         None
     }
@@ -66,13 +65,12 @@ pub struct Operation {
     /// Whether it is a final read.
     pub is_final: bool,
     /// Whether its error does not count against the system.
-    pub(crate) is_error_expected: bool,
+    pub is_error_expected: bool,
     /// Whether its result only repeats its argument, which is how Jepsen acknowledges a write.
-    pub(crate) is_echo: bool,
+    pub is_echo: bool,
 }
 
 impl Recording {
-    #[doc(hidden)]
     #[must_use]
     pub fn new(
         path: PathBuf,
@@ -92,7 +90,6 @@ impl Recording {
     }
 
     /// Returns the file as the input of a built-in model.
-    #[doc(hidden)]
     #[must_use]
     pub fn input(&self) -> Input {
         let mut input = Input::new(&self.path, (!self.is_key_value).then_some(Format::Elle));
@@ -101,19 +98,19 @@ impl Recording {
     }
 
     /// Reads the operations as text. A run that could not start has an empty file, which has no format.
-    pub(crate) fn rows(&self, is_transactional: bool, cited: &[u64]) -> anyhow::Result<Vec<Row>> {
+    pub fn rows(&self, is_transactional: bool, cited: &[u64]) -> anyhow::Result<Vec<Row>> {
         if self.is_empty() {
             return Ok(Vec::new());
         }
         Ok(Timeline::read_citing(&self.input(), is_transactional, cited)?.rows)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         !self.is_key_value && self.path.metadata().map_or(true, |file| file.len() == 0)
     }
 
     /// Describes a kind of operation that never succeeded, unless it is `exempt`.
-    pub(crate) fn never_succeeded(&self, exempt: &[&str]) -> anyhow::Result<Option<String>> {
+    pub fn never_succeeded(&self, exempt: &[&str]) -> anyhow::Result<Option<String>> {
         let rows = self.rows(false, &[])?;
         let mut kinds: BTreeMap<&str, Vec<&Row>> = BTreeMap::new();
         rows.iter().for_each(|row| kinds.entry(&row.function).or_default().push(row));

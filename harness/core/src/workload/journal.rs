@@ -12,7 +12,7 @@ use crate::secrets;
 use crate::threads::Lock;
 
 /// The history of one workload.
-pub(crate) struct Journal {
+pub struct Journal {
     recorder: Arc<Recorder>,
     /// Held from reading the clock to writing a line, so that times ascend in the file.
     ordering_lock: Mutex<()>,

@@ -17,12 +17,9 @@ use crate::threads::Lock;
 
 pub use super::key_workload::{Draw, KeyState, KeyWorkload, Lifetime, OPS_PER_KEY_MAX, UNKNOWN_PER_KEY_MAX};
 
-#[doc(hidden)]
-pub use crate::compat::Known;
-
 impl WorkloadKind {
     /// The workload of the keys in one slot of the [`KeyPool`].
-    pub(crate) fn in_slot(self, slot: usize) -> &'static dyn KeyWorkload {
+    pub fn in_slot(self, slot: usize) -> &'static dyn KeyWorkload {
         use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
         match self {
             Register => &calls::Register,
@@ -84,7 +81,7 @@ impl KeyPool {
     }
 
     /// A pool in which every worker uses every key.
-    pub(crate) fn shared(keys: u32, kind: WorkloadKind) -> Self {
+    pub fn shared(keys: u32, kind: WorkloadKind) -> Self {
         let mut slots = Slots::default();
         slots.live = (0..keys as usize).map(|slot| slots.new_key(kind, slot)).collect();
         KeyPool { kind, workers: None, slots: Mutex::new(slots) }

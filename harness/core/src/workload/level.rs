@@ -12,7 +12,7 @@ pub(super) struct Level {
 
 /// The clients that write despite a reduced load, while an episode waits for writes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Demand {
+pub enum Demand {
     All,
     /// All but those that are pinned to this node.
     Except(NodeId),

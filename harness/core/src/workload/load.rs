@@ -19,11 +19,11 @@ const TRIAL_OPERATIONS: u64 = 150;
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// The running clients of all workloads. The nemesis sees only those of the first.
-pub(crate) struct Load(Vec<Box<dyn Clients>>);
+pub struct Load(Vec<Box<dyn Clients>>);
 
 impl Load {
     /// `start` starts the clients of one part, pinned to nodes if its second argument is true.
-    pub(crate) fn start(
+    pub fn start(
         parts: Vec<Part>,
         start: &dyn Fn(Part, bool) -> anyhow::Result<Box<dyn Clients>>,
     ) -> anyhow::Result<Load> {

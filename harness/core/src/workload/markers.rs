@@ -33,7 +33,7 @@ const NEW_READS_MAX: usize = 24;
 const DELETED_READS_MAX: usize = 12;
 
 #[derive(Debug, Default)]
-pub(crate) struct Markers {
+pub struct Markers {
     states: Vec<State>,
     /// The numbers of the markers, in the order in which their writes and deletes were acknowledged.
     changes: Vec<usize>,
@@ -89,7 +89,7 @@ impl Markers {
     }
 
     /// Makes the next write a marker, so that even a short absence misses one.
-    pub(crate) fn make_due(&mut self) {
+    pub fn make_due(&mut self) {
         self.due = None;
         self.other_operations = OTHER_OPERATIONS_MIN;
     }
@@ -110,7 +110,7 @@ impl Markers {
     }
 
     /// Chooses the markers that the clients of `nodes` read next.
-    pub(crate) fn begin_round(&mut self, nodes: &[NodeId], is_whole_cluster: bool) {
+    pub fn begin_round(&mut self, nodes: &[NodeId], is_whole_cluster: bool) {
         let suspects = self.suspects();
         if is_whole_cluster {
             self.unconfirmed.clone_from(&suspects);
@@ -128,7 +128,7 @@ impl Markers {
         }
     }
 
-    pub(crate) fn is_reading(&self) -> bool {
+    pub fn is_reading(&self) -> bool {
         self.nodes.values().any(|reads| !reads.queue.is_empty() || !reads.open.is_empty())
     }
 
@@ -169,7 +169,7 @@ impl Markers {
     }
 
     /// Ends a round, and returns the nodes that have got a marker wrong.
-    pub(crate) fn end_round(&mut self) -> Vec<NodeId> {
+    pub fn end_round(&mut self) -> Vec<NodeId> {
         // No peer can repair a marker that all nodes have lost, so the final reads will miss it too.
         for number in std::mem::take(&mut self.unconfirmed) {
             self.states[number] = State::Unknown;

@@ -8,37 +8,36 @@ pub mod bank;
 mod builtin;
 pub mod calls;
 mod checker;
-pub(crate) mod commands;
+pub mod commands;
 mod counter;
 mod final_reads;
 mod ids;
 mod jobs;
 mod journal;
 mod key_value;
-pub(crate) mod key_workload;
+pub mod key_workload;
 pub mod keys;
 mod level;
 mod linearizable;
 mod list_append;
 mod listing;
-pub(crate) mod load;
+pub mod load;
 mod lock;
 mod log;
-pub(crate) mod maelstrom;
+pub mod maelstrom;
 mod markers;
-pub(crate) mod node_writes;
+pub mod node_writes;
 mod objects;
 mod observers;
-pub(crate) mod own_check;
+pub mod own_check;
 mod pacer;
 mod padding;
 mod part;
 mod process;
 mod process_model;
 mod queue;
-pub(crate) mod recovery;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-pub(crate) mod registry;
+pub mod recovery;
+pub mod registry;
 mod relay;
 mod rw_register;
 mod service;
@@ -67,17 +66,14 @@ pub use checker::{Checker, Operation, Recording};
 pub use final_reads::final_reads;
 pub use key_workload::{Draw, KeyWorkload};
 pub use keys::KeyPool;
-pub(crate) use level::Demand;
+pub use level::Demand;
 pub use linearizable::Linearizable;
-pub(crate) use load::Load;
-pub(crate) use observers::Observers;
-pub(crate) use part::Part;
-pub(crate) use service::Sample;
-pub(crate) use traffic::{Baseline, Effect};
+pub use load::Load;
+pub use observers::Observers;
+pub use part::Part;
+pub use service::Sample;
+pub use traffic::{Baseline, Effect};
 pub use workers::{Tally, Workers, WorkersConfig};
-
-#[doc(hidden)]
-pub use crate::compat::workload::*;
 
 /// A generator of operations, and the checker of their history.
 pub trait Workload: Send + Sync {
@@ -136,11 +132,11 @@ pub struct Setup {
     pub settings: Settings,
     /// The optional parts of the system's key-value API.
     pub features: Vec<Feature>,
-    pub(crate) options: Options,
+    pub options: Options,
     /// The directory for logs.
-    pub(crate) dir: PathBuf,
+    pub dir: PathBuf,
     /// They stay empty unless the generator writes some.
-    pub(crate) markers: Arc<Mutex<markers::Markers>>,
+    pub markers: Arc<Mutex<markers::Markers>>,
 }
 
 /// The inputs of [`Generator::next`].
@@ -150,14 +146,14 @@ pub struct Context<'a> {
     /// Whether this client should only read, so that it keeps observing a node that takes no writes.
     pub read_only: bool,
     /// Whether it should only write, as far as the workload can arrange that.
-    pub(crate) write_only: bool,
+    pub write_only: bool,
     /// The client's name in the history, which changes after an unknown outcome.
-    pub(crate) process: u64,
+    pub process: u64,
     /// The number of operations that all clients have drawn before.
-    pub(crate) count: u64,
+    pub count: u64,
     /// The time, if the clients go on after a fault. Those of a crash test do not.
-    pub(crate) now: Option<Instant>,
-    pub(crate) rng: &'a mut Pcg64Mcg,
+    pub now: Option<Instant>,
+    pub rng: &'a mut Pcg64Mcg,
 }
 
 impl<'a> Context<'a> {
@@ -178,13 +174,13 @@ impl<'a> Context<'a> {
     }
 
     /// Whether to read: always for a client that only reads, and otherwise in this percentage of cases.
-    pub(crate) fn reads(&mut self, percent: u64) -> bool {
+    pub fn reads(&mut self, percent: u64) -> bool {
         self.read_only || (self.below(100) < percent && !self.write_only)
     }
 }
 
 /// Sees the operations of a workload as they happen.
-pub(crate) trait Witness: Send + Sync {
+pub trait Witness: Send + Sync {
     fn note_sent(&self, op: &Op);
 
     /// Called once the history has the completion.
@@ -192,7 +188,7 @@ pub(crate) trait Witness: Send + Sync {
 }
 
 /// Running clients, as the driver and the nemesis see them.
-pub(crate) trait Clients: Sync {
+pub trait Clients: Sync {
     fn observers(&self) -> &Observers;
 
     /// Like [`Observers::trickle`], for the workloads that run beside the first.
@@ -216,7 +212,7 @@ pub(crate) trait Clients: Sync {
 }
 
 /// The clients between the faults and the final reads.
-pub(crate) trait Stopped {
+pub trait Stopped {
     /// Whether the run must wait for the cluster to recover.
     fn has_final_reads(&self) -> bool {
         true

@@ -19,16 +19,16 @@ const FAILURE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The records by the node that was asked, which may have passed a request on.
 #[derive(Clone, Default)]
-pub(crate) struct NodeWrites(BTreeMap<NodeId, WriteRecord>);
+pub struct NodeWrites(BTreeMap<NodeId, WriteRecord>);
 
 #[derive(Clone, Default)]
-pub(crate) struct WriteRecord {
+pub struct WriteRecord {
     sample: Vec<Attempt>,
     first_success: Option<Instant>,
-    pub(crate) last_success: Option<Instant>,
+    pub last_success: Option<Instant>,
     /// The writes that have not succeeded since then, and the error of the last.
-    pub(crate) failure_count: usize,
-    pub(crate) last_error: String,
+    pub failure_count: usize,
+    pub last_error: String,
     failures: Vec<Failure>,
     last_read: Option<Instant>,
 }
@@ -47,7 +47,7 @@ struct Failure {
 }
 
 impl NodeWrites {
-    pub(crate) fn note(&mut self, node: NodeId, op: &Op, completion: &Completion, now: Instant) {
+    pub fn note(&mut self, node: NodeId, op: &Op, completion: &Completion, now: Instant) {
         let record = self.0.entry(node).or_default();
         match completion {
             Completion::Failed(error) | Completion::Unknown(error) if op.is_write() => {
@@ -59,13 +59,13 @@ impl NodeWrites {
         }
     }
 
-    pub(crate) fn of(&self, node: NodeId) -> &WriteRecord {
+    pub fn of(&self, node: NodeId) -> &WriteRecord {
         &self.0[&node]
     }
 
     /// Returns those of `nodes` that took writes at first and whose last write failed, unless as many standbys have
     /// taken over.
-    pub(crate) fn stopped(&self, nodes: &[NodeId], first_fault: Option<Instant>) -> Vec<NodeId> {
+    pub fn stopped(&self, nodes: &[NodeId], first_fault: Option<Instant>) -> Vec<NodeId> {
         let mut stopped = Vec::new();
         for (node, record) in &self.0 {
             let (successes, is_standby) = record.judge_sample(first_fault);
@@ -89,7 +89,7 @@ impl NodeWrites {
 impl WriteRecord {
     /// Returns for how long its writes have failed since it first answered a read after `healed`. A node that answers
     /// nothing may still be starting.
-    pub(crate) fn refusal_time(&self, healed: Instant) -> Duration {
+    pub fn refusal_time(&self, healed: Instant) -> Duration {
         let first = self.failures.iter().find(|failure| failure.last_read >= Some(healed));
         first.zip(self.failures.last()).map_or(Duration::ZERO, |(first, last)| last.at - first.at)
     }

@@ -50,19 +50,19 @@ pub(super) enum Role {
 }
 
 /// The state shared by all workers of a run.
-pub(crate) struct Observers {
+pub struct Observers {
     pub(super) pacers: BTreeMap<Role, Pacer>,
     pub(super) nodes: BTreeMap<NodeId, NodeCounts>,
     pub(super) writes: AtomicU64,
     pub(super) tally: Arc<Tally>,
-    pub(crate) traffic: Traffic,
-    pub(crate) service: Service,
-    pub(crate) node_writes: Arc<Mutex<NodeWrites>>,
-    pub(crate) pause: Arc<Pause>,
-    pub(crate) markers: Arc<Mutex<Markers>>,
+    pub traffic: Traffic,
+    pub service: Service,
+    pub node_writes: Arc<Mutex<NodeWrites>>,
+    pub pause: Arc<Pause>,
+    pub markers: Arc<Mutex<Markers>>,
     /// Receives the acknowledgements.
-    pub(crate) hub: OnceLock<Arc<Hub>>,
-    pub(crate) witness: OnceLock<Arc<dyn Witness>>,
+    pub hub: OnceLock<Arc<Hub>>,
+    pub witness: OnceLock<Arc<dyn Witness>>,
     level: Mutex<Level>,
     /// Only aimed clients back off, and record their traffic.
     throttle: Option<Mutex<Throttle>>,
@@ -80,12 +80,12 @@ pub(super) struct NodeCounts {
 
 impl Observers {
     /// Makes the idle clients pinned to `node` send at once.
-    pub(crate) fn burst(&self, node: NodeId) {
+    pub fn burst(&self, node: NodeId) {
         self.pacers_at(node).for_each(Pacer::burst);
     }
 
     /// Like [`Observers::burst`], for the clients there that may write now.
-    pub(crate) fn burst_writers(&self, node: NodeId) {
+    pub fn burst_writers(&self, node: NodeId) {
         let role = Role::Pinned(node);
         if let Some(pacer) = self.pacers.get(&role)
             && matches!(self.level_of(role), LoadLevel::Full | LoadLevel::Writes)
@@ -95,42 +95,42 @@ impl Observers {
     }
 
     /// Keeps the clients that are pinned to `node` idle for `time` from now.
-    pub(crate) fn defer(&self, node: NodeId, time: Duration) {
+    pub fn defer(&self, node: NodeId, time: Duration) {
         for pacer in self.pacers_at(node) {
             pacer.defer(time);
         }
     }
 
     /// Reads that pinned clients have sent to `node`.
-    pub(crate) fn reads_sent(&self, node: NodeId) -> u64 {
+    pub fn reads_sent(&self, node: NodeId) -> u64 {
         self.nodes.get(&node).map_or(0, |counts| counts.reads_sent.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn writes_acknowledged(&self, node: NodeId) -> u64 {
+    pub fn writes_acknowledged(&self, node: NodeId) -> u64 {
         self.nodes.get(&node).map_or(0, |counts| counts.writes_acknowledged.load(Ordering::Relaxed))
     }
 
     /// Writes that any node has acknowledged.
-    pub(crate) fn writes(&self) -> u64 {
+    pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
     /// Starts or stops losing the replies on lossy client links.
-    pub(crate) fn lose_replies(&self, enabled: bool) {
+    pub fn lose_replies(&self, enabled: bool) {
         self.loss.enabled.store(enabled, Ordering::Relaxed);
     }
 
     /// Delays the next request on a lossy link until after its retry.
-    pub(crate) fn delay_request(&self) {
+    pub fn delay_request(&self) {
         self.loss.delay_next.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn replies_lost(&self) -> u64 {
+    pub fn replies_lost(&self) -> u64 {
         self.loss.lost.load(Ordering::Relaxed)
     }
 
     /// Reduces the load to a trickle, or restores it. Refusals must not fill the history during a long wait.
-    pub(crate) fn trickle(&self, enabled: bool) {
+    pub fn trickle(&self, enabled: bool) {
         self.pacers.values().for_each(|pacer| pacer.set_gap_min(TRICKLE_GAP * u32::from(enabled)));
     }
 
@@ -139,11 +139,11 @@ impl Observers {
     }
 
     /// Lets some clients write despite a reduced load. `None` ends that. Returns the previous demand.
-    pub(crate) fn demand_writes(&self, demand: Option<Demand>) -> Option<Demand> {
+    pub fn demand_writes(&self, demand: Option<Demand>) -> Option<Demand> {
         self.change_level(|level| std::mem::replace(&mut level.demand, demand))
     }
 
-    pub(crate) fn has_pinned_writers(&self, node: NodeId) -> bool {
+    pub fn has_pinned_writers(&self, node: NodeId) -> bool {
         self.pacers.contains_key(&Role::Pinned(node))
     }
 
@@ -168,12 +168,12 @@ impl Observers {
     }
 
     /// Tells the clients that timeouts are no longer a sign of overload.
-    pub(crate) fn begin_faults(&self) {
+    pub fn begin_faults(&self) {
         self.throttle().iter_mut().for_each(|throttle| throttle.begin_faults());
     }
 
     /// Returns the lowest rate to which the clients backed off, if they did.
-    pub(crate) fn lowest_rate(&self) -> Option<u64> {
+    pub fn lowest_rate(&self) -> Option<u64> {
         self.throttle()?.lowest_rate()
     }
 

@@ -22,7 +22,7 @@ const COMPANION_CLIENTS: u32 = 3;
 const COMPANION_RATE_DIVISOR: u32 = 16;
 
 /// One workload of a run: its generator and its history.
-pub(crate) struct Part {
+pub struct Part {
     pub(super) setup: Setup,
     pub(super) system: Arc<dyn System>,
     pub(super) members: Members,
@@ -39,7 +39,7 @@ pub(crate) struct Part {
 
 impl Part {
     /// Creates the workload's generator. `dir` receives its log.
-    pub(crate) fn new(
+    pub fn new(
         entry: Entry,
         (settings, options): (&Settings, &Options),
         system: &Arc<dyn System>,
@@ -77,7 +77,7 @@ impl Part {
     }
 
     /// Returns the settings of a workload that runs beside one with `settings`.
-    pub(crate) fn companion_settings(settings: &Settings) -> Settings {
+    pub fn companion_settings(settings: &Settings) -> Settings {
         let rate = settings.rate.div_ceil(COMPANION_RATE_DIVISOR);
         Settings { clients: COMPANION_CLIENTS, keys: 1, rate, ..settings.clone() }
     }

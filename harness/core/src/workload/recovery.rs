@@ -26,46 +26,42 @@ const SPARE_WRITES_MAX: usize = 8;
 const INDEPENDENT_WRITES: [&str; 4] = ["add", "append", "enqueue", "txn"];
 
 /// A workload and the server that it runs against.
-pub(crate) struct Driver {
-    pub(crate) entry: Entry,
-    pub(crate) settings: Settings,
-    pub(crate) options: Options,
-    pub(crate) system: Arc<dyn System>,
-    pub(crate) members: Members,
+pub struct Driver {
+    pub entry: Entry,
+    pub settings: Settings,
+    pub options: Options,
+    pub system: Arc<dyn System>,
+    pub members: Members,
     /// Receives the generator's log.
-    pub(crate) dir: PathBuf,
+    pub dir: PathBuf,
 }
 
 /// The operations for a recovered server.
 #[derive(Default)]
-pub(crate) struct Script {
+pub struct Script {
     /// Read the whole state.
-    pub(crate) reads: Vec<Op>,
+    pub reads: Vec<Op>,
     /// Writes that the workload has not sent. The reads cover them.
-    pub(crate) writes: Vec<Op>,
+    pub writes: Vec<Op>,
 }
 
 /// An operation in a file.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum SavedOp {
+pub enum SavedOp {
     Call { key: String, call: Call },
     Other { f: String, key: Value, value: Value },
 }
 
 /// One client of a recovered server.
-pub(crate) struct RecoveryClient(Worker);
+pub struct RecoveryClient(Worker);
 
 /// The generator of a client whose operations are given.
 struct NoGenerator;
 
 impl Driver {
     /// Runs the workload until `is_done`, which gets the number of finished operations, returns true.
-    pub(crate) fn run(
-        &self,
-        recorder: Recorder,
-        mut is_done: impl FnMut(u64) -> bool,
-    ) -> anyhow::Result<Script> {
+    pub fn run(&self, recorder: Recorder, mut is_done: impl FnMut(u64) -> bool) -> anyhow::Result<Script> {
         let (config, files) = ((&self.settings, &self.options), (Arc::new(recorder), &*self.dir));
         let mut part = Part::new(self.entry.clone(), config, &self.system, self.members.clone(), files)?;
         part.outlasts_faults = false;
@@ -83,7 +79,7 @@ impl Driver {
     }
 
     /// Creates a client whose name in the history is `process`. Given a `replica`, it reads there.
-    pub(crate) fn connect(
+    pub fn connect(
         &self,
         recorder: Arc<Recorder>,
         (process, replica): (u64, Option<NodeId>),
@@ -127,13 +123,13 @@ impl Driver {
 
 impl RecoveryClient {
     /// Writes a key that no workload uses, without recording that.
-    pub(crate) fn probe(&mut self) -> Completion {
+    pub fn probe(&mut self) -> Completion {
         let deadline = Instant::now() + self.0.timeout;
         self.0.client.invoke(&Op::of_call(PROBE_KEY, probe_write()), deadline)
     }
 
     /// Performs and records an operation.
-    pub(crate) fn perform(&mut self, op: &Op, is_final: bool) -> anyhow::Result<Completion> {
+    pub fn perform(&mut self, op: &Op, is_final: bool) -> anyhow::Result<Completion> {
         self.0.is_final = is_final;
         let op = self.0.part.adopt(op.clone())?;
         self.0.invoke_once(&op)

@@ -72,7 +72,7 @@ impl Entry {
         self.builtin().is_some_and(|builtin| builtin.name == super::jobs::WORKLOAD.name)
     }
 
-    pub(crate) fn builtin(&self) -> Option<&Builtin> {
+    pub fn builtin(&self) -> Option<&Builtin> {
         if let Entry::Builtin(builtin) = self { Some(builtin) } else { None }
     }
 

@@ -19,7 +19,7 @@ const SAMPLE_MIN: u32 = 12;
 
 /// The classification of a node by its operations since the watch began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sample {
+pub enum Sample {
     Reliable,
     Unreliable,
     /// It has failed some operations, and the sample is not complete yet.
@@ -34,7 +34,7 @@ pub(crate) enum Sample {
 pub(super) struct Watch(u64);
 
 #[derive(Default)]
-pub(crate) struct Service(Mutex<State>);
+pub struct Service(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -66,17 +66,17 @@ struct Outage {
 
 impl Service {
     /// Starts counting anew, and calls the clients that have left these nodes back.
-    pub(crate) fn watch(&self, nodes: &[NodeId]) {
+    pub fn watch(&self, nodes: &[NodeId]) {
         let mut state = self.0.locked();
         (state.watched, state.counts) = (nodes.iter().copied().collect(), BTreeMap::new());
         state.watch.0 += 1;
     }
 
-    pub(crate) fn has_answered(&self, node: NodeId) -> bool {
+    pub fn has_answered(&self, node: NodeId) -> bool {
         self.counts(node).iter().any(|it| it.ok > 0)
     }
 
-    pub(crate) fn sample(&self, node: NodeId) -> Sample {
+    pub fn sample(&self, node: NodeId) -> Sample {
         let [reads, writes] = self.counts(node);
         let (ok, all) = (reads.ok + writes.ok, reads.all + writes.all);
         if reads.is_reliable || writes.is_reliable {
@@ -93,7 +93,7 @@ impl Service {
     }
 
     /// Returns the longest times for which no read and no write succeeded, if any was sent.
-    pub(crate) fn longest_outages(&self) -> [Option<Duration>; 2] {
+    pub fn longest_outages(&self) -> [Option<Duration>; 2] {
         self.0.locked().outages.each_ref().map(|it| it.longest.max(it.since.map(|since| since.elapsed())))
     }
 
@@ -105,7 +105,7 @@ impl Service {
     }
 
     /// Forgets the outages so far, such as the wait for a client's process.
-    pub(crate) fn reset_outages(&self) {
+    pub fn reset_outages(&self) {
         self.0.locked().outages = Default::default();
     }
 

@@ -25,7 +25,7 @@ const OUTAGE_SHARE_MIN: f64 = 0.3;
 
 /// The effect of a fault on the writes at some nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Effect {
+pub enum Effect {
     /// They succeed as before.
     None,
     /// They fail.
@@ -36,16 +36,16 @@ pub(crate) enum Effect {
 
 /// How writes behave without faults.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct Baseline {
+pub struct Baseline {
     /// The share that fails at nodes which take writes, for example over conflicts.
-    pub(crate) failing: f64,
+    pub failing: f64,
     /// The median latency, and the one that a tenth of the writes exceed.
-    pub(crate) latency: Duration,
-    pub(crate) high_latency: Duration,
+    pub latency: Duration,
+    pub high_latency: Duration,
 }
 
 #[derive(Default)]
-pub(crate) struct Traffic(Mutex<State>);
+pub struct Traffic(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -84,7 +84,7 @@ impl Traffic {
     }
 
     /// Summarizes the writes that were sent after `since`, or else all.
-    pub(crate) fn baseline(&self, since: Option<Instant>) -> Baseline {
+    pub fn baseline(&self, since: Option<Instant>) -> Baseline {
         let state = self.0.locked();
         let is_counted = |write: &&Write| write.ended.is_some() && Some(write.sent) >= since;
         let by_node = state.writes.values().map(|writes| Vec::from_iter(writes.iter().filter(is_counted)));
@@ -99,7 +99,7 @@ impl Traffic {
 
     /// Returns the nodes that acknowledged a write that was sent after `since`, quickest first. A leader is usually
     /// quicker than the nodes that forward to it.
-    pub(crate) fn quickest(&self, since: Instant) -> Vec<NodeId> {
+    pub fn quickest(&self, since: Instant) -> Vec<NodeId> {
         let state = self.0.locked();
         let mut nodes = Vec::from_iter(state.writes.iter().filter_map(|(&node, writes)| {
             let recent = writes.iter().rev().take_while(|write| write.sent >= since);
@@ -111,7 +111,7 @@ impl Traffic {
 
     /// Returns the effect on `nodes` of a fault that began at `since`. A write that takes longer than `slow` counts
     /// as failed.
-    pub(crate) fn effect(&self, nodes: &[NodeId], since: Instant, failing: f64, slow: Duration) -> Effect {
+    pub fn effect(&self, nodes: &[NodeId], since: Instant, failing: f64, slow: Duration) -> Effect {
         let (state, now) = (self.0.locked(), Instant::now());
         let of_node = |&node: &NodeId| {
             let outcomes = state

@@ -32,9 +32,6 @@ use crate::rng::{Stream, generator};
 use crate::system::{Routing, System, printable};
 use crate::threads::{Lock, all_joined, concurrently};
 
-#[doc(hidden)]
-pub use crate::compat::workers::*;
-
 const STARTS_AT_ONCE: usize = 8;
 /// A final read of a whole set, log or queue takes longer than other operations.
 const COLLECTION_TIMEOUT_MIN: Duration = Duration::from_secs(3);
@@ -134,7 +131,7 @@ impl Workers {
     }
 
     /// Starts the workers of a workload, with the roles of the aimed strategy if `is_aimed`.
-    pub(crate) fn start_part(part: Part, is_aimed: bool) -> anyhow::Result<Workers> {
+    pub fn start_part(part: Part, is_aimed: bool) -> anyhow::Result<Workers> {
         let (nodes, count) = (Vec::from_iter(part.members.keys().copied()), part.setup.settings.clients);
         let role = |number: u32| {
             let pinned = (number - number.div_ceil(3)) as usize;

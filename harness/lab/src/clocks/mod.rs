@@ -41,11 +41,6 @@ pub use page::{ClockReading, Page};
 pub use speed::Speed;
 pub(crate) use start::attach;
 pub use start::spawn;
-#[doc(hidden)]
 pub use start::{Clocks, Installation};
-#[doc(hidden)]
 pub use trial::follows_exec;
 pub use trial::{prove_speed, refused};
-
-#[doc(hidden)]
-pub use crate::compat::clocks::*;

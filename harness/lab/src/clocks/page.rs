@@ -103,7 +103,6 @@ impl Page {
     }
 
     /// Makes all clocks correct at once. No process may be using the page, since a monotonic clock may go back.
-    #[doc(hidden)]
     pub fn reset(&self) -> anyhow::Result<()> {
         let mut state = self.state.locked();
         *state = State::default();

@@ -46,7 +46,6 @@ impl Speed {
     }
 
     /// Like [`Speed::to_real`], for a wait that includes work, which is no faster: it is not shortened below `floor`.
-    #[doc(hidden)]
     pub fn shorten(self, time: Duration, floor: Duration) -> Duration {
         self.to_real(time).max(floor.min(time))
     }

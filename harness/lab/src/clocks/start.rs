@@ -20,7 +20,6 @@ use crate::threads::Lock;
 use crate::tracer::Tracer;
 
 /// The clocks of a group of programs and of all their descendants. It must outlive them.
-#[doc(hidden)]
 pub struct Clocks {
     supervisor: Arc<Supervisor>,
     /// Absent if only the first program of each process gets the clocks.
@@ -29,7 +28,6 @@ pub struct Clocks {
 
 /// How `lab-exec` gets the clocks into its program.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub enum Installation {
     /// It sends its calls to the server with this name.
     Supervised { socket: String, is_fast: bool },

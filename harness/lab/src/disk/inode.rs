@@ -15,7 +15,6 @@ const NANOS: i128 = 1_000_000_000;
 
 /// A time in nanoseconds since the epoch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Time(i128);
 
 #[derive(Debug, Clone)]

@@ -17,17 +17,14 @@
 //! process that is killed in that state can never exit. Use a child process.
 
 mod blocks;
-#[doc(hidden)]
 pub mod call;
 mod content;
 mod device;
 mod ext4;
-#[doc(hidden)]
 pub mod image;
 mod inode;
 pub(crate) mod intercept;
 mod journal;
-#[doc(hidden)]
 pub mod marks;
 mod mount;
 mod ordered;
@@ -48,20 +45,13 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use device::is_being_killed;
-#[doc(hidden)]
 pub use inode::Time;
 pub(crate) use mount::SOURCE;
 pub use mount::{Disk, refused};
 pub(crate) use outside::{Attempts, Intent};
-#[doc(hidden)]
 pub use state::Failure;
-#[doc(hidden)]
 pub use view::DiskView;
-
-#[doc(hidden)]
-pub use crate::compat::disk::*;
 
 /// The file system under the nodes' data directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -91,7 +81,6 @@ type Survives<'a> = dyn FnMut(Piece) -> bool + 'a;
 
 /// A part of the unsynced state that survives a power loss, or is lost, as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum Piece {
     /// The metadata that one call has changed. On ext4, all later changes are lost with it.
     Record { stamp: u64 },

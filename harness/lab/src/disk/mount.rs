@@ -54,7 +54,7 @@ pub fn refused(lab: LabKind) -> Option<String> {
 /// Mounts and unmounts a disk in a throwaway namespace.
 fn try_mount() -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("create a mount point")?;
-    let choice = Choice { kind: LabKind::Kernel, why: String::new(), pids: false, untreated: None };
+    let choice = Choice { kind: LabKind::Kernel, why: String::new(), pids: false, impairment_obstacle: None };
     let words = ["lab-exec".into(), "disk".into(), "mount".into(), dir.path().into()];
     stdout_of(&mut sandbox_command(&choice, &words)?).map(drop)
 }
@@ -78,7 +78,6 @@ impl Disk {
         Disk::with_model(dir, DiskModel::Strict)
     }
 
-    #[doc(hidden)]
     pub fn with_model(dir: &Path, model: DiskModel) -> anyhow::Result<Disk> {
         let tree = Tree::load(dir, model).with_context(|| format!("read {}", dir.display()))?;
         Disk::of_tree(dir, tree, THREADS)
@@ -114,14 +113,12 @@ impl Disk {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn view(&self) -> DiskView {
         let dir = std::path::absolute(&self.device.dir).unwrap_or_else(|_| self.device.dir.clone());
         DiskView { dir, device: Arc::clone(&self.device) }
     }
 
     /// The kernel writes back its dirty pages first.
-    #[doc(hidden)]
     pub fn unmount(&self) -> anyhow::Result<()> {
         let Some(session) = self.session.locked().take() else { return Ok(()) };
         self.device.stop_write_back();
@@ -173,7 +170,6 @@ impl Disk {
     }
 
     /// Passes each later change to `sink`, in order and before its caller continues.
-    #[doc(hidden)]
     pub fn record(&self, sink: Sink) {
         self.device.state.locked().sink = Some(sink);
     }
@@ -182,59 +178,49 @@ impl Disk {
         self.device.state.locked().tree.clone()
     }
 
-    #[doc(hidden)]
     pub fn watch(&self, watcher: Watcher) {
         self.device.state.locked().watcher = Some(Arc::new(watcher));
     }
 
     /// Reports when marks that are written from now on become durable.
-    #[doc(hidden)]
     pub fn track(&self, marks: Box<dyn Marks>) {
         self.device.state.locked().tracker = Some(Tracker::new(marks));
     }
 
-    #[doc(hidden)]
     pub fn set_latency(&self, latency: Duration) {
         self.device.state.locked().latency = latency;
     }
 
-    #[doc(hidden)]
     pub fn set_model(&self, model: DiskModel) {
         self.device.state.locked().tree.model = model;
     }
 
     /// Returns whether a power loss has lost something that ext4 might have kept.
-    #[doc(hidden)]
     pub fn has_lost_beyond_ext4(&self) -> bool {
         self.device.state.locked().beyond_ext4
     }
 
     /// Returns the name by which a process that is being launched sends its syncs here.
-    #[doc(hidden)]
     pub fn socket(&self) -> &str {
         &self.interceptor.name
     }
 
     /// Returns the handler of those calls, for a process whose listener another server has.
-    #[doc(hidden)]
     pub fn handler(&self) -> Arc<dyn Handler> {
         self.device.clone()
     }
 
     /// Makes the kernel write back all that has been written to mappings so far. Returns whether that succeeded.
-    #[doc(hidden)]
     pub fn write_back(&self) -> bool {
         self.device.write_back()
     }
 
     /// Returns the calls that were refused although ext4 supports them.
-    #[doc(hidden)]
     pub fn unsupported(&self) -> BTreeSet<&'static str> {
         self.device.state.locked().unsupported.clone()
     }
 
     /// Returns whether `sync` and `syncfs` have no effect here, because the kernel refused to intercept them.
-    #[doc(hidden)]
     pub fn misses_syncs(&self) -> bool {
         self.device.state.locked().misses_syncs
     }
@@ -247,13 +233,11 @@ impl Disk {
     }
 
     /// Fails the first call that `selects` accepts. It sees the changes of a disk that is being recorded.
-    #[doc(hidden)]
     pub fn fail_once(&self, selects: Selector) {
         self.device.state.locked().fails_once = Some(selects);
     }
 
     /// Makes everything on the disk durable.
-    #[doc(hidden)]
     pub fn sync_all(&self) {
         let State { tree, tracker, .. } = &mut *self.device.state.locked();
         tree.sync_all();

@@ -32,7 +32,6 @@ pub(crate) type Selector = Box<dyn FnMut(&Change, &FileCall) -> Option<Failure> 
 
 /// The way in which a selected call fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Failure {
     /// Only this call fails, with `EIO`.
     Io,

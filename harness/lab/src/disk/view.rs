@@ -9,7 +9,6 @@ use super::tree::ROOT;
 use crate::threads::Lock;
 
 /// The files of a disk as its node sees them, synced or not.
-#[doc(hidden)]
 pub struct DiskView {
     pub(super) dir: PathBuf,
     pub(super) device: Arc<Device>,

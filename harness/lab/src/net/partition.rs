@@ -10,9 +10,6 @@ use crate::node_id::NodeId;
 use crate::text::write_name;
 use crate::{Link, all_links};
 
-#[doc(hidden)]
-pub use crate::compat::NoShape;
-
 /// The shape of a network partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -283,7 +283,9 @@ impl EventLoop {
         self.readable.insert(index);
         for line in lines.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::trim_ascii) {
             self.nodes[index].lines += 1;
-            if let Err((problem, hint)) = self.route(index, line).and_then(|()| self.check_limits(index)) {
+            if let Err((problem, hint)) =
+                self.route(index, line).and_then(|()| self.check_requirements(index))
+            {
                 return self.fail(self.origin(index, line).error(&problem, hint));
             }
         }
@@ -399,7 +401,7 @@ impl EventLoop {
         Ok(())
     }
 
-    fn check_limits(&self, index: usize) -> Result<(), Problem> {
+    fn check_requirements(&self, index: usize) -> Result<(), Problem> {
         const LOOP: &str =
             "look for a loop that sends without waiting, or a node that has stopped reading stdin";
         let (bytes, description, hint) = match self.nodes[index].charged_bytes {

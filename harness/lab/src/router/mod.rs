@@ -41,7 +41,7 @@ pub fn choice() -> Choice {
         kind: LabKind::Proxy,
         why: "the router of Maelstrom messages".to_owned(),
         pids: false,
-        untreated: None,
+        impairment_obstacle: None,
     }
 }
 
@@ -229,7 +229,7 @@ impl Lab for Router {
         self.query(move |it| all.into_iter().filter(|link| !it.links.is_cut(*link)).collect())
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
+    fn impair_alike(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
         self.impair(&same_impairment(links, impairment, seed))
     }
 
@@ -244,7 +244,7 @@ impl Lab for Router {
         self.query(move |it| it.impair(links))
     }
 
-    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+    fn prove_impairment(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
         let (count, links, impairment) = (links.len(), links.clone(), *impairment);
         let other =
             self.query(move |it| links.into_iter().find(|link| it.links.impairment(*link) != impairment))?;

@@ -30,7 +30,7 @@ pub struct Choice {
     /// harness dies.
     pub pids: bool,
     /// Why packet faults are unavailable, if they are.
-    pub untreated: Option<String>,
+    pub impairment_obstacle: Option<String>,
 }
 
 /// The path of this executable, even if its file has been moved or replaced.

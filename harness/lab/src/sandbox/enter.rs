@@ -65,7 +65,7 @@ pub fn choose(want: NetChoice) -> anyhow::Result<Choice> {
 
 fn proxy(reason: String) -> Choice {
     let impairment_unavailable = Some("the proxy backend forwards streams, not packets".to_owned());
-    Choice { kind: LabKind::Proxy, why: reason, pids: false, untreated: impairment_unavailable }
+    Choice { kind: LabKind::Proxy, why: reason, pids: false, impairment_obstacle: impairment_unavailable }
 }
 
 /// Probes the kernel backend once per process.
@@ -75,7 +75,12 @@ fn probed() -> Result<Choice, String> {
         let since = Instant::now();
         let (trial, refused) = try_kernel().map_err(|reason| format!("{reason:#}"))?;
         let reason = kernel_works(&trial, refused.as_ref(), since.elapsed());
-        Ok(Choice { kind: LabKind::Kernel, why: reason, pids: refused.is_none(), untreated: trial.untreated })
+        Ok(Choice {
+            kind: LabKind::Kernel,
+            why: reason,
+            pids: refused.is_none(),
+            impairment_obstacle: trial.impairment_obstacle,
+        })
     };
     PROBED.get_or_init(attempt).clone()
 }

@@ -26,7 +26,7 @@ pub struct Trial {
     /// The program that cuts links, by name.
     pub firewall: String,
     /// Why packet faults are unavailable, if they are.
-    pub untreated: Option<String>,
+    pub impairment_obstacle: Option<String>,
 }
 
 /// One step of the probe.
@@ -44,7 +44,8 @@ impl Trial {
     /// # Errors
     /// If the child cannot create them.
     pub fn in_child(pids: bool) -> anyhow::Result<Trial> {
-        let choice = Choice { kind: LabKind::Kernel, why: "a trial".to_owned(), pids, untreated: None };
+        let choice =
+            Choice { kind: LabKind::Kernel, why: "a trial".to_owned(), pids, impairment_obstacle: None };
         let mut command = sandbox_command(&choice, &["lab-exec".into(), "trial".into()])?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = command.spawn().context("start a child for the trial")?;
@@ -93,7 +94,7 @@ impl Trial {
     }
 
     fn in_this_process() -> Trial {
-        let mut trial = Trial { steps: Vec::new(), firewall: String::new(), untreated: None };
+        let mut trial = Trial { steps: Vec::new(), firewall: String::new(), impairment_obstacle: None };
         let ip = |arguments: &str| {
             let mut command = Command::new(tool::find("ip")?);
             command.args(arguments.split(' '));
@@ -118,7 +119,7 @@ impl Trial {
     fn try_network_faults(&mut self) -> anyhow::Result<()> {
         let lab = cut_and_heal()?;
         lab.firewall().clone_into(&mut self.firewall);
-        self.untreated = try_impairment(&lab).err().map(|error| format!("{error:#}"));
+        self.impairment_obstacle = try_impairment(&lab).err().map(|error| format!("{error:#}"));
         Ok(())
     }
 }
@@ -140,6 +141,6 @@ fn cut_and_heal() -> anyhow::Result<KernelLab> {
 fn try_impairment(lab: &KernelLab) -> anyhow::Result<()> {
     let links = [Link { from: NodeId(1), to: NodeId(2) }].into();
     let impairment = Impairment { delay_us: 5_000, ..Impairment::default() };
-    lab.treat(&links, &impairment, 0)?;
-    lab.prove_treated(&links, &impairment).map(drop)
+    lab.impair_alike(&links, &impairment, 0)?;
+    lab.prove_impairment(&links, &impairment).map(drop)
 }

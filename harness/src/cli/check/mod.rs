@@ -15,7 +15,7 @@ use std::time::Instant;
 use crate::plan::Options;
 use clap::Args;
 use ordeal_harness_core::internal::spec::check_measurable;
-use ordeal_harness_core::internal::{KindSet, Limit, LoggedKinds, check_limits};
+use ordeal_harness_core::internal::{KindSet, LoggedKinds, Requirement, check_requirements};
 use ordeal_harness_core::internal::{
     RunResult, counts_of_report, diagnose, diagnosis, examine_analysis, millis, recorded,
     requests as requests_of,
@@ -103,7 +103,7 @@ pub struct CheckArgs {
     history: HistoryArgs,
     /// Add an availability requirement to those of the run, as for `ordeal run --require`; may be repeated
     #[arg(long, value_name = "ASSERTION", value_delimiter = ',', conflicts_with = "key")]
-    require: Vec<Limit>,
+    require: Vec<Requirement>,
     /// Print every anomaly, and not one of each kind
     #[arg(short, long)]
     verbose: bool,
@@ -317,7 +317,7 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
     };
     if let Some(stored) = stored {
         let faults = requests.of_run(&stored.events);
-        let required = check_limits(&stored.requirements, &faults, &stored.logged);
+        let required = check_requirements(&stored.requirements, &faults, &stored.logged);
         checked.fault_kinds = stored.logged;
         (checked.late, checked.availability) = (required.broken, Some(Availability::of(faults)));
         checked.warnings.extend(required.untested);
@@ -506,7 +506,7 @@ fn fast_speed(run: &RunDir) -> Option<u32> {
 }
 
 /// Adds requirements to those stored with the run.
-fn require(stored: &mut Option<Stored>, requirements: &[Limit], what: &str) -> Result<(), Failure> {
+fn require(stored: &mut Option<Stored>, requirements: &[Requirement], what: &str) -> Result<(), Failure> {
     let Some(first) = requirements.first() else { return Ok(()) };
     let Some(stored) = stored else {
         return Err(usage_error(anyhow::anyhow!(
@@ -525,19 +525,19 @@ struct Stored {
     kinds: KindSet,
     logged: LoggedKinds,
     events: Vec<Event>,
-    requirements: Vec<Limit>,
+    requirements: Vec<Requirement>,
 }
 
 impl Stored {
     /// Returns `None` for a scenario, whose availability is not measured.
     fn of(run: &RunDir) -> Result<Option<Stored>, StoreError> {
         let plan = run.read_plan()?;
-        let requirements = run.read_limits()?;
+        let requirements = run.read_requirements()?;
         // A harness that was killed very early never created the file.
         let events = if run.events().exists() { run.read_events()? } else { Vec::new() };
         let shards = plan.settings.shards;
         let logged = LoggedKinds::read(run);
-        let kinds = Options::default().kinds_of_plan(&plan.settings, &plan.faults).union(logged.all());
+        let kinds = Options::default().kinds_of_entries(&plan.settings, &plan.entries).union(logged.all());
         Ok(plan.scenario.is_none().then_some(Stored { shards, kinds, logged, events, requirements }))
     }
 }

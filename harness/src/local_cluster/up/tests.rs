@@ -53,11 +53,11 @@ fn a_refused_impairment_clears_the_previous_one() {
     let links = all_links(&[1, 2].map(NodeId));
     let impair = |text: &str| {
         let impairment = text.parse().expect("an impairment");
-        cluster.act(&Action::impair(links.clone(), impairment, 1))
+        cluster.act(&Action::Impair { links: links.clone(), impairment, seed: 1 })
     };
     impair("delay=20ms").expect("the proxy can delay streams");
     impair("loss=10%").expect_err("the proxy cannot lose packets");
-    lab.prove_treated(&links, &Impairment::default()).expect("the links are not impaired");
+    lab.prove_impairment(&links, &Impairment::default()).expect("the links are not impaired");
 }
 
 #[test]

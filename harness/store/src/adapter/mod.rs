@@ -1,7 +1,6 @@
 //! The adapter for the built-in store. It uses only the node's flags, its output and the public client.
 
 pub(super) mod admin;
-#[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod certificates;
 pub(super) mod load;
 pub(crate) mod spec;
@@ -215,7 +214,7 @@ impl System for OrdealSystem {
         Ok(Box::new(Client::new(self.config(setup))?))
     }
 
-    fn steward(&self) -> Option<&dyn ClusterAdmin> {
+    fn admin(&self) -> Option<&dyn ClusterAdmin> {
         Some(self)
     }
 }

@@ -35,9 +35,6 @@ use crate::exit::Cause;
 pub use context::Testbed;
 pub use perform::{ScenarioContext, perform};
 
-#[doc(hidden)]
-pub use crate::compat::{Commission, Stage};
-
 /// A scenario.
 #[derive(Clone, Copy)]
 pub struct Scenario {

@@ -63,7 +63,7 @@ struct Driver<'a> {
 /// If the run directory cannot be created. Later failures are part of the summary.
 pub fn perform(scenario: &Scenario, context: &ScenarioContext<'_>) -> anyhow::Result<Summary> {
     let (name, settings) = (Some(scenario.name.to_owned()), settings(scenario, context.seed));
-    let plan = Plan { version: PLAN_VERSION, scenario: name, settings, faults: Vec::new() };
+    let plan = Plan { version: PLAN_VERSION, scenario: name, settings, entries: Vec::new() };
     let system = Arc::clone(&context.system);
     let session =
         Session::create(context.store, plan, &[], system, context.screen, context.interrupt, context.stop)?;
@@ -211,11 +211,11 @@ impl Driver<'_> {
         // A large delay means that the machine was overloaded, which may explain a missed time limit.
         testbed.note("longest monitor delay", super::context::ms(stall), "ms");
         self.phase("final reads")?;
-        facts.course.keys_unread = read_all(&testbed.factory)?;
-        if facts.course.keys_unread > 0 {
+        facts.stats.keys_unread = read_all(&testbed.factory)?;
+        if facts.stats.keys_unread > 0 {
             testbed.report(
                 Cause::Cluster,
-                format!("{} keys could not be read at the end", facts.course.keys_unread),
+                format!("{} keys could not be read at the end", facts.stats.keys_unread),
             );
         }
         if all > 1 {

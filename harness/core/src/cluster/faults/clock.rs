@@ -29,7 +29,7 @@ impl Cluster {
     }
 
     /// Fails if a program has kept real time while the others ran faster. No system need tolerate that.
-    pub(crate) fn check_speed(&self) -> anyhow::Result<()> {
+    pub fn check_speed(&self) -> anyhow::Result<()> {
         for (node, slot) in self.slots.iter().filter(|_| self.speed.is_fast()) {
             slot.clocks.iter().try_for_each(|clocks| clocks.check()).map_err(|error| {
                 anyhow::anyhow!("a process of {node} kept real time: {error:#}\nhint: use --speed 1")
@@ -38,7 +38,7 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) fn set_clocks(&self, node: NodeId, fault: ClockFault) -> Verification {
+    pub fn set_clocks(&self, node: NodeId, fault: ClockFault) -> Verification {
         let drifts = matches!(fault, ClockFault::Leap { .. } | ClockFault::Pace { .. });
         if drifts && !self.capabilities.allows_clock_drift {
             return Err(Unmet("the system file does not set `tolerates_clock_drift`").into());
@@ -60,7 +60,7 @@ impl Cluster {
         Ok((applied, format!("pid {pid}: {proof}")))
     }
 
-    pub(crate) fn reset_clocks(&self, node: NodeId) -> Verification {
+    pub fn reset_clocks(&self, node: NodeId) -> Verification {
         let page = self.clocks(node)?;
         page.set(None)?;
         let applied = (self.clock)();
@@ -90,10 +90,10 @@ impl Cluster {
         let mut remedies = Vec::new();
         for (&node, slot) in &self.slots {
             if slot.active_limit.locked().is_some() {
-                remedies.push(Action::clear_limit(node));
+                remedies.push(Action::ClearLimit { node });
             }
             if slot.clocks.iter().any(|clocks| clocks.page().is_faulty()) {
-                remedies.push(Action::reset_clocks(node));
+                remedies.push(Action::ResetClocks { node });
             }
         }
         remedies

@@ -17,17 +17,17 @@ use crate::threads::Lock;
 
 impl Cluster {
     /// Returns the node that runs, or refuses to run, on corrupted files.
-    pub(crate) fn corrupted(&self) -> Option<NodeId> {
+    pub fn corrupted(&self) -> Option<NodeId> {
         self.slots.iter().find(|(_, slot)| slot.process.is_corrupted()).map(|(&node, _)| node)
     }
 
     /// Returns the classes of a node's files that damage may hit. Files that vanish meanwhile may leave it empty.
-    pub(crate) fn damage_classes(&self, node: NodeId) -> Vec<String> {
+    pub fn damage_classes(&self, node: NodeId) -> Vec<String> {
         corruption::classes(&self.data_dir(node), self.system.damaged_endings()).unwrap_or_default()
     }
 
     /// Aims the next damage at one class of files.
-    pub(crate) fn aim_damage(&self, class: Option<String>) {
+    pub fn aim_damage(&self, class: Option<String>) {
         // Only a simulated disk shows which files are written in place.
         let is_watched = self.disks().next().is_some();
         let target = class.map(|class| {
@@ -37,7 +37,7 @@ impl Cluster {
         *self.damage_target.locked() = target;
     }
 
-    pub(crate) fn damage(&self, node: NodeId, kind: Corruption, seed: u64) -> Verification {
+    pub fn damage(&self, node: NodeId, kind: Corruption, seed: u64) -> Verification {
         let corrupted = self.corrupted();
         if corrupted.is_some_and(|other| other != node) {
             return Err(Unmet("another node already has corrupted files").into());
@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     /// Restarts a node that is down on the files that it had before they were last corrupted.
-    pub(crate) fn repair(&self, node: NodeId) -> anyhow::Result<()> {
+    pub fn repair(&self, node: NodeId) -> anyhow::Result<()> {
         self.change_files(node, corruption::restore)?;
         self.slot(node)?.process.set_corrupted(false);
         self.with_node_lock(node, Self::start_again).map(drop)

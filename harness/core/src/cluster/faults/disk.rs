@@ -23,7 +23,7 @@ const END_TIME_MAX: Duration = Duration::from_secs(2);
 const REACTION_TIME_MAX: Duration = Duration::from_millis(150);
 
 impl Cluster {
-    pub(crate) fn inject_disk_fault(&self, node: NodeId, fault: DiskFault) -> Verification {
+    pub fn inject_disk_fault(&self, node: NodeId, fault: DiskFault) -> Verification {
         let slot = self.slot(node)?;
         let disk = slot.disk()?;
         slot.process.running_pid()?;
@@ -103,7 +103,7 @@ impl Cluster {
     }
 
     /// Clears a disk fault, and restarts the node if it exited because of it.
-    pub(crate) fn clear_disk_fault(&self, node: NodeId) -> Verification {
+    pub fn clear_disk_fault(&self, node: NodeId) -> Verification {
         let slot = self.slot(node)?;
         slot.disk()?.clear_faults();
         slot.process.withdraw_allowance(ExitAllowance::Disk);
@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     /// Makes each sync of a node take this long, as it does on a real disk. That is no fault.
-    pub(crate) fn set_sync_latency(&self, node: NodeId, latency: Duration) {
+    pub fn set_sync_latency(&self, node: NodeId, latency: Duration) {
         self.slots.get(&node).and_then(|slot| slot.disk.as_ref()).inspect(|disk| disk.set_latency(latency));
     }
 

@@ -34,12 +34,12 @@ impl Cluster {
     }
 
     /// Copies the files of a node that is down.
-    pub(crate) fn back_up(&self, node: NodeId) -> anyhow::Result<()> {
+    pub fn back_up(&self, node: NodeId) -> anyhow::Result<()> {
         directory::overwrite(&self.data_dir(node), &self.data_dir(node).with_extension(OLDER))
     }
 
     /// Starts a node that is down on its backup. It may refuse that, now or later. Returns the evidence.
-    pub(crate) fn roll_back(&self, node: NodeId) -> anyhow::Result<String> {
+    pub fn roll_back(&self, node: NodeId) -> anyhow::Result<String> {
         self.change_files(node, |dir| {
             directory::overwrite(dir, &dir.with_extension(NEWEST))?;
             directory::displace(&dir.with_extension(OLDER), dir)
@@ -54,25 +54,25 @@ impl Cluster {
     }
 
     /// Restarts a node on the files that it had before [`Cluster::roll_back`].
-    pub(crate) fn roll_forward(&self, node: NodeId) -> anyhow::Result<()> {
+    pub fn roll_forward(&self, node: NodeId) -> anyhow::Result<()> {
         self.stop_retired(node);
         self.change_files(node, |dir| directory::overwrite(&dir.with_extension(NEWEST), dir))?;
         self.with_node_lock(node, Self::start_again).map(drop)
     }
 
     /// Allows a node to exit because it is about to be removed from the cluster.
-    pub(crate) fn retire(&self, node: NodeId) {
+    pub fn retire(&self, node: NodeId) {
         self.slots[&node].process.allow_exit(ExitAllowance::Discarded);
     }
 
     /// Kills a node whose files will be replaced, unless it has exited.
-    pub(crate) fn stop_retired(&self, node: NodeId) {
+    pub fn stop_retired(&self, node: NodeId) {
         // This fails only if the node is down, and a start fails if it is not.
         let _ = self.with_node_lock(node, Self::kill);
     }
 
     /// Starts a node that has been added again, with new files. Returns the evidence.
-    pub(crate) fn rejoin(&self, node: NodeId) -> anyhow::Result<String> {
+    pub fn rejoin(&self, node: NodeId) -> anyhow::Result<String> {
         let slot = self.slot(node)?;
         slot.has_rejoined.store(true, Ordering::Relaxed);
         slot.process.set_corrupted(false);

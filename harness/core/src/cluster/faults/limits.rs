@@ -17,7 +17,7 @@ use crate::node_id::NodeId;
 use crate::threads::Lock;
 
 impl Cluster {
-    pub(crate) fn set_resource_limit(&self, node: NodeId, resource_limit: ResourceLimit) -> Verification {
+    pub fn set_resource_limit(&self, node: NodeId, resource_limit: ResourceLimit) -> Verification {
         let slot = self.slot(node)?;
         let mut active_limit = slot.active_limit.locked();
         ensure!(active_limit.is_none(), "it is already limited");
@@ -67,7 +67,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn clear_resource_limit(&self, node: NodeId) -> Verification {
+    pub fn clear_resource_limit(&self, node: NodeId) -> Verification {
         let slot = self.slot(node)?;
         let active_limit = slot.active_limit.locked().take();
         let limited = match active_limit.context("it is not limited")? {

@@ -21,7 +21,7 @@ const VISIBLE_TIME_MAX: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Cluster {
-    pub(crate) fn add(&self, node: NodeId) -> Verification {
+    pub fn add(&self, node: NodeId) -> Verification {
         let address = self.lab.members().get(&node).cloned();
         let address = address.with_context(|| format!("{node} is not in this cluster"))?;
         self.in_all_groups(|admin, contact, group| admin.add(contact, group, node, &address))?;
@@ -38,7 +38,7 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn remove(&self, node: NodeId) -> Verification {
+    pub fn remove(&self, node: NodeId) -> Verification {
         self.in_all_groups(|admin, contact, group| admin.remove(contact, group, node))?;
         let applied = (self.clock)();
         self.seen(|views| {
@@ -51,7 +51,7 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn transfer(&self, group: u32, to: NodeId) -> Verification {
+    pub fn transfer(&self, group: u32, to: NodeId) -> Verification {
         let leader = |views: &BTreeMap<NodeId, NodeView>| {
             leaders(views).get(&group).copied().with_context(|| format!("no node claims to lead g{group}"))
         };
@@ -69,7 +69,7 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn move_shard(&self, shard: u32, steps: u32) -> Verification {
+    pub fn move_shard(&self, shard: u32, steps: u32) -> Verification {
         let proof = self.admin()?.move_shard(&self.contact(), shard, steps)?;
         Ok(((self.clock)(), proof))
     }
@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     fn admin(&self) -> anyhow::Result<&dyn ClusterAdmin> {
-        self.system.steward().with_context(|| format!("{} has no admin API", self.system.name()))
+        self.system.admin().with_context(|| format!("{} has no admin API", self.system.name()))
     }
 
     fn contact(&self) -> Contact {

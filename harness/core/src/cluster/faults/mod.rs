@@ -40,14 +40,14 @@ impl Cluster {
     }
 
     /// Like [`Cluster::act`], but an error keeps its type.
-    pub(crate) fn try_act(&self, action: &Action) -> anyhow::Result<Evidence> {
+    pub fn try_act(&self, action: &Action) -> anyhow::Result<Evidence> {
         let asked_ns = (self.clock)();
         let _calm = self.calm_for(action);
         // These faults are verified inside a node that runs.
         if let Action::SetClocks { node, .. }
-        | Action::RightClocks { node }
-        | Action::Strain { node, .. }
-        | Action::MendDisk { node } = action
+        | Action::ResetClocks { node }
+        | Action::Limit { node, .. }
+        | Action::ClearDiskFault { node } = action
         {
             self.hub.release(*node, Release::Proceed);
         }
@@ -58,26 +58,24 @@ impl Cluster {
             Action::Resume { node } => self.with_node_lock(*node, Self::resume),
             Action::LosePower { nodes, loss } => self.lose_power(nodes, loss),
             Action::StartAll { nodes } => self.start_all(nodes),
-            Action::SpoilDisk { node, trouble: fault } => {
+            Action::DiskFault { node, fault } => {
                 self.with_node_lock(*node, |this, node| this.inject_disk_fault(node, *fault))
             }
-            Action::MendDisk { node } => self.with_node_lock(*node, Self::clear_disk_fault),
-            Action::Damage { node, harm: corruption, seed } => {
+            Action::ClearDiskFault { node } => self.with_node_lock(*node, Self::clear_disk_fault),
+            Action::Damage { node, corruption, seed } => {
                 self.with_node_lock(*node, |this, node| this.damage(node, *corruption, *seed))
             }
             Action::StartDamaged { node } => self.with_node_lock(*node, Self::start_damaged),
-            Action::SetClocks { node, wrong: clock_fault } => {
+            Action::SetClocks { node, fault: clock_fault } => {
                 self.with_node_lock(*node, |this, node| this.set_clocks(node, *clock_fault))
             }
-            Action::RightClocks { node } => self.with_node_lock(*node, Self::reset_clocks),
+            Action::ResetClocks { node } => self.with_node_lock(*node, Self::reset_clocks),
             // These lock the node themselves.
-            Action::Strain { node, strain: limit } => self.set_resource_limit(*node, *limit),
-            Action::Relieve { node } => self.clear_resource_limit(*node),
+            Action::Limit { node, limit } => self.set_resource_limit(*node, *limit),
+            Action::ClearLimit { node } => self.clear_resource_limit(*node),
             Action::Cut { links } => self.cut(links),
             Action::Heal => self.cut(&BTreeSet::new()),
-            Action::Treat { links, treatment: impairment, seed } => {
-                self.set_impairment(links, impairment, *seed)
-            }
+            Action::Impair { links, impairment, seed } => self.set_impairment(links, impairment, *seed),
             Action::Add { node } => self.add(*node),
             Action::Remove { node } => self.remove(*node),
             Action::Transfer { group, to } => self.transfer(*group, *to),
@@ -101,10 +99,10 @@ impl Cluster {
     fn has_lost_victim(&self, action: &Action) -> bool {
         let (Action::Kill { node }
         | Action::Pause { node }
-        | Action::SpoilDisk { node, .. }
+        | Action::DiskFault { node, .. }
         | Action::Damage { node, .. }
         | Action::SetClocks { node, .. }
-        | Action::Strain { node, .. }) = action
+        | Action::Limit { node, .. }) = action
         else {
             return false;
         };
@@ -209,12 +207,12 @@ impl Cluster {
 
     fn set_impairment(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> Verification {
         let _guard = self.network.locked();
-        let result = self.lab.treat(links, impairment, seed);
+        let result = self.lab.impair_alike(links, impairment, seed);
         let applied = (self.clock)();
-        let verification = result.and_then(|()| self.lab.prove_treated(links, impairment));
+        let verification = result.and_then(|()| self.lab.prove_impairment(links, impairment));
         if let Err(refused) = &verification {
             // Roll back an impairment that could not be verified.
-            let undone = self.lab.treat(&BTreeSet::new(), &Impairment::default(), seed);
+            let undone = self.lab.impair_alike(&BTreeSet::new(), &Impairment::default(), seed);
             undone.with_context(|| format!("{refused:#}; and it cannot be undone"))?;
         }
         Ok((applied, verification?))

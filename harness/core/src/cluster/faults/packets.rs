@@ -9,8 +9,8 @@ use crate::lab::{Impairment, Impairments, LabKind, Link};
 use crate::threads::Lock;
 
 impl Cluster {
-    /// Carries out `action`, an [`Action::Treat`] that changes the impairments from `before` to `after`.
-    pub(crate) fn impair(
+    /// Carries out `action`, an [`Action::Impair`] that changes the impairments from `before` to `after`.
+    pub fn impair(
         &self,
         action: &Action,
         before: &Impairments,
@@ -24,7 +24,7 @@ impl Cluster {
     }
 
     /// Resets the open connections on these links, and returns the evidence.
-    pub(crate) fn reset_connections(&self, links: &BTreeSet<Link>) -> anyhow::Result<String> {
+    pub fn reset_connections(&self, links: &BTreeSet<Link>) -> anyhow::Result<String> {
         match self.lab.reset(links)? {
             0 => Err(Unmet("no connection was open, or the kernel cannot abort one").into()),
             count => Ok(format!("sockets aborted: {count}")),
@@ -75,7 +75,7 @@ impl Cluster {
                 true if new.is_none() => self.lab.prove_hold(&links, false)?,
                 true => format!("{} links are back to {new}", links.len()),
                 false if new.hold => self.lab.prove_hold(&links, true)?,
-                false => self.lab.prove_treated(&links, &new)?,
+                false => self.lab.prove_impairment(&links, &new)?,
             });
         }
         if proofs.is_empty() {

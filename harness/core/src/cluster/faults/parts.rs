@@ -12,12 +12,12 @@ use crate::threads::Lock;
 
 impl Cluster {
     /// Returns the number of processes that the harness has started on a node that runs.
-    pub(crate) fn process_count(&self, node: NodeId) -> usize {
+    pub fn process_count(&self, node: NodeId) -> usize {
         self.slots[&node].process.root_count()
     }
 
     /// Kills or stops one process of a node, with its descendants. Returns the evidence.
-    pub(crate) fn halt_process(&self, node: NodeId, index: usize, signal: Signal) -> anyhow::Result<String> {
+    pub fn halt_process(&self, node: NodeId, index: usize, signal: Signal) -> anyhow::Result<String> {
         let slot = self.slot(node)?;
         let _guard = slot.action_lock.locked();
         // A thread that waits for its disk obeys no signal.
@@ -27,7 +27,7 @@ impl Cluster {
     }
 
     /// Undoes [`Cluster::halt_process`], unless the whole node has exited since.
-    pub(crate) fn restore_process(&self, node: NodeId) -> anyhow::Result<()> {
+    pub fn restore_process(&self, node: NodeId) -> anyhow::Result<()> {
         let slot = self.slot(node)?;
         let _guard = slot.action_lock.locked();
         let mut is_main_new = false;
@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// As [`Lab::cut_clients`](crate::lab::Lab::cut_clients).
-    pub(crate) fn cut_clients(&self, nodes: &BTreeSet<NodeId>, keeps_requests: bool) -> anyhow::Result<()> {
+    pub fn cut_clients(&self, nodes: &BTreeSet<NodeId>, keeps_requests: bool) -> anyhow::Result<()> {
         let _guard = self.network.locked();
         self.lab.cut_clients(nodes, keeps_requests)
     }

@@ -13,7 +13,7 @@ use crate::threads::{Lock, concurrently};
 
 impl Cluster {
     /// A node that is already down loses its page cache too.
-    pub(crate) fn lose_power(&self, nodes: &BTreeSet<NodeId>, loss: &Loss) -> Verification {
+    pub fn lose_power(&self, nodes: &BTreeSet<NodeId>, loss: &Loss) -> Verification {
         let slots: Vec<(NodeId, &Slot)> =
             nodes.iter().map(|&node| Ok((node, self.slot(node)?))).collect::<anyhow::Result<_>>()?;
         // Locking in id order cannot deadlock: all other holders of several locks use `try_lock`.
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     /// Starts several nodes at once.
-    pub(crate) fn start_all(&self, nodes: &BTreeSet<NodeId>) -> Verification {
+    pub fn start_all(&self, nodes: &BTreeSet<NodeId>) -> Verification {
         let slots: Vec<(NodeId, &Slot)> =
             nodes.iter().map(|&node| Ok((node, self.slot(node)?))).collect::<anyhow::Result<_>>()?;
         // A node that had exited over a disk fault is also restarted when that fault ends.
@@ -96,7 +96,7 @@ impl Cluster {
 }
 
 impl Slot {
-    pub(crate) fn disk(&self) -> anyhow::Result<&Disk> {
+    pub fn disk(&self) -> anyhow::Result<&Disk> {
         self.disk.as_ref().context("the node is not on a simulated disk")
     }
 }

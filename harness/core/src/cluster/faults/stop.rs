@@ -17,11 +17,11 @@ use crate::threads::Lock;
 const GRACE_FLOOR: Duration = Duration::from_secs(2);
 
 /// How a node is asked to stop.
-pub(crate) struct StopPolicy {
+pub struct StopPolicy {
     /// The signal for each of its processes. Any that is not listed gets SIGTERM.
-    pub(crate) signals: Vec<Signal>,
+    pub signals: Vec<Signal>,
     /// The time, on the node's clock, after which it is killed.
-    pub(crate) grace: Duration,
+    pub grace: Duration,
 }
 
 impl Default for StopPolicy {
@@ -33,7 +33,7 @@ impl Default for StopPolicy {
 
 impl Cluster {
     /// Stops a node and returns the evidence, or `None` if it was not running.
-    pub(crate) fn stop_gracefully(&self, node: NodeId) -> anyhow::Result<Option<String>> {
+    pub fn stop_gracefully(&self, node: NodeId) -> anyhow::Result<Option<String>> {
         let slot = self.slot(node)?;
         let _guard = slot.action_lock.locked();
         let policy = self.lifecycle().stop_policy(self, node)?;
@@ -54,7 +54,7 @@ impl Cluster {
     }
 
     /// Returns whether a stop of a node has ended in SIGKILL.
-    pub(crate) fn has_outlasted_grace(&self, node: NodeId) -> bool {
+    pub fn has_outlasted_grace(&self, node: NodeId) -> bool {
         self.slots[&node].has_outlasted_grace.load(Ordering::Relaxed)
     }
 }

@@ -699,7 +699,7 @@ impl Process {
                 crash.cause.clone_from(&cause);
             }
             life.crashed_after.extend(started.map(|at| at.elapsed()));
-            life.state = NodeState::Crashed { how: cause, last_words: self.log.locked().tail() };
+            life.state = NodeState::Crashed { how: cause, stderr_tail: self.log.locked().tail() };
         }
         self.changed.notify_all();
     }

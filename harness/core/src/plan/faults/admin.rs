@@ -1,29 +1,54 @@
 //! The parameters of the kinds that use the cluster's admin API.
 //!
-//! Such a change waits for a quorum and is retried, so it is no pair of actions. Its driver is released, and takes the
-//! released [`Fault`].
+//! Such a change waits for a quorum and is retried, so it is no pair of actions, and has a driver of its own.
 
 use anyhow::bail;
 
+use super::kill_mover::{Moment, Part};
 use crate::node_id::NodeId;
-use crate::plan::typed_fault::{Injectable, Injected, Site, Topology};
-use crate::plan::{Fault, MembersChange, Victims};
+use crate::plan::injectable::{Injectable, Injected, Site, Topology};
+use crate::plan::{FaultKind, Victims};
 
 /// A membership change, a leadership transfer or a migration.
-pub(in crate::plan) struct AdminChange(pub(in crate::plan) Fault);
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AdminChange {
+    /// A new node starts, joins as a learner, and becomes a voter. It is undone by a removal.
+    Add { node: NodeId },
+    /// The victim is removed, and later added again. Its process keeps running, outside any group.
+    Remove,
+    /// Leadership goes to the first candidate that is a running voter and not already the leader.
+    Transfer { order: Vec<NodeId> },
+    /// A shard migrates to the group that is `steps` after its owner.
+    MoveShard { shard: u32, steps: u32 },
+    /// A group leaves, and later rejoins.
+    Leave { group: u32 },
+    /// A migration during which one of the leaders involved is killed.
+    KillMover { shard: u32, steps: u32, part: Part, moment: Moment },
+}
+
+impl AdminChange {
+    pub(in crate::plan) fn kind(&self) -> FaultKind {
+        match self {
+            AdminChange::Add { .. } | AdminChange::Remove => FaultKind::Members,
+            AdminChange::Transfer { .. } => FaultKind::Transfer,
+            AdminChange::MoveShard { .. } => FaultKind::MoveShards,
+            AdminChange::Leave { .. } => FaultKind::JoinLeave,
+            AdminChange::KillMover { .. } => FaultKind::KillMover,
+        }
+    }
+}
 
 impl Injectable for AdminChange {
     fn text(&self, victims: &Victims) -> String {
-        match &self.0 {
-            Fault::Members { change: MembersChange::Joins(node) } => format!("add {node}"),
-            Fault::Members { change: MembersChange::Leaves(_) } => format!("remove {victims}"),
-            Fault::Transfer { order } => format!("transfer {}", Victims::Nodes(order.clone())),
-            Fault::MoveShards { shard, steps } => format!("move s{shard} +{steps}"),
-            Fault::JoinLeave { group } => format!("leave g{group}"),
-            Fault::KillMover { shard, steps, part, moment } => {
+        match self {
+            AdminChange::Add { node } => format!("add {node}"),
+            AdminChange::Remove => format!("remove {victims}"),
+            AdminChange::Transfer { order } => format!("transfer {}", Victims::Nodes(order.clone())),
+            AdminChange::MoveShard { shard, steps } => format!("move s{shard} +{steps}"),
+            AdminChange::Leave { group } => format!("leave g{group}"),
+            AdminChange::KillMover { shard, steps, part, moment } => {
                 format!("kill-mover {part} s{shard} +{steps} {moment}")
             }
-            other => unreachable!("{other:?} does not use the admin API"),
         }
     }
 
@@ -32,13 +57,13 @@ impl Injectable for AdminChange {
     }
 
     fn check(&self, _victims: &Victims, topology: &Topology<'_>) -> Result<(), String> {
-        if let Fault::MoveShards { shard, .. } | Fault::KillMover { shard, .. } = self.0
+        if let AdminChange::MoveShard { shard, .. } | AdminChange::KillMover { shard, .. } = *self
             && let Some(shards) = topology.shards
             && shard >= shards
         {
             return Err(format!("the shards are s0 to s{}", shards - 1));
         }
-        if let Fault::JoinLeave { group } = self.0
+        if let AdminChange::Leave { group } = *self
             && let Some(groups) = topology.groups
             && !(1..=groups).contains(&group)
         {
@@ -48,13 +73,9 @@ impl Injectable for AdminChange {
     }
 
     fn other_nodes(&self) -> &[NodeId] {
-        match &self.0 {
-            Fault::Transfer { order } => order,
+        match self {
+            AdminChange::Transfer { order } => order,
             _ => &[],
         }
-    }
-
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        Some(self.0.clone().with_victims(victims))
     }
 }

@@ -5,25 +5,18 @@ use rand_pcg::Pcg64Mcg;
 
 use crate::cluster::Action;
 use crate::lab::clocks::ClockFault;
-use crate::plan::kind::{Generator, Kind, Needs, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Injection, Reversible, Site};
 use crate::plan::slot::draw_variants;
-use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
-use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, Victims, Words};
+use crate::plan::{Entry, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "clock fault",
-    plural: "clock faults",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "clocks", read }],
-    needs: Needs::Bystanders(3, "other faults may have stopped every node"),
-    overlap: Overlap::Free,
     generator: Some(Generator::Own(generate)),
-    ..Kind::new("clocks", FaultKind::Clocks)
+    ..Definition::NONE
 };
-
-pub(in crate::plan) fn of(victims: Victims, fault: ClockFault) -> TypedFault {
-    TypedFault::new(&KIND, victims, fault)
-}
 
 impl Injectable for ClockFault {
     fn text(&self, victims: &Victims) -> String {
@@ -31,21 +24,19 @@ impl Injectable for ClockFault {
     }
 
     fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
-        let step =
-            |node| Reversible { action: Action::set_clocks(node, *self), undo: Action::reset_clocks(node) };
+        let step = |node| Reversible {
+            action: Action::SetClocks { node, fault: *self },
+            undo: Action::ResetClocks { node },
+        };
         Ok(Injected::Actions(Injection::per_node("clocks", site.nodes(), &format!(" {self}"), step)))
     }
-
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        Some(Fault::clocks(victims, *self))
-    }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
-    Ok(of(Victims::read(words)?, words.read(ClockFault::EXPECTED)?))
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+    Ok(Fault::clocks(Victims::read(words)?, words.read(ClockFault::EXPECTED)?))
 }
 
-fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+fn generate(settings: &Settings, count: usize) -> Vec<Entry> {
     let mut rng = generator(settings.seed, Stream::Clocks);
     draw_variants(settings, count, variants(&mut rng), rng, Fault::clocks)
 }

@@ -4,18 +4,13 @@ use std::collections::BTreeSet;
 
 use rand::RngExt;
 
-use crate::plan::kind::{Draw, Effect, Kind, KindEpisode, Overlap, Planned, Syntax};
-use crate::plan::typed_fault::{Injectable, Injected, Site, TypedFault};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Draw, KindEpisode, Planned, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Site};
 use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "client partition",
-    plural: "client partitions",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "cut-clients", read }],
-    needs_kernel_network: true,
-    effect: Effect::Links,
-    // The firewall has one set of rules for the clients.
-    overlap: Overlap::Never,
     episode: Some(KindEpisode {
         planned: Planned::WithRoles,
         nodes_min: 2,
@@ -23,7 +18,7 @@ pub(super) static KIND: Kind = Kind {
         suitable_role: "a node that serves clients",
         ..KindEpisode::new(draw)
     }),
-    ..Kind::new("cut-clients", FaultKind::Partition)
+    ..Definition::NONE
 };
 
 struct Cut {
@@ -50,14 +45,14 @@ impl Injectable for Cut {
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
-    Ok(TypedFault::new(&KIND, victims, Cut { keeps_requests: words.take("replies") }))
+    Ok(Fault::new(FaultKind::CutClients, victims, Cut { keeps_requests: words.take("replies") }))
 }
 
 /// One cut in three hits the whole role.
-fn draw(choices: &mut Draw<'_>) -> TypedFault {
+fn draw(choices: &mut Draw<'_>) -> Fault {
     let is_whole_role = choices.rng.random_ratio(1, 3);
     let victims = if is_whole_role { Victims::Nodes(choices.nodes.to_vec()) } else { choices.one_node() };
-    TypedFault::new(&KIND, victims, Cut { keeps_requests: choices.rng.random() })
+    Fault::new(FaultKind::CutClients, victims, Cut { keeps_requests: choices.rng.random() })
 }

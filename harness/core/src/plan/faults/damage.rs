@@ -6,31 +6,23 @@ use rand::seq::SliceRandom;
 use crate::cluster::Action;
 use crate::lab::corruption::Corruption;
 use crate::node_id::NodeId;
-use crate::plan::kind::{Effect, Generator, Kind, Needs, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Injection, Reversible, Site};
 use crate::plan::slot::{leader_or_one, times};
-use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
-use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, Victims, Words};
+use crate::plan::{Entry, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "corrupted file",
-    plural: "corrupted files",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "damage", read }],
-    needs: Needs::Nodes(3, "repair needs two intact replicas"),
-    effect: Effect::Down,
-    overlap: Overlap::Free,
     generator: Some(Generator::Own(generate)),
-    ..Kind::new("damage", FaultKind::Damage)
+    ..Definition::NONE
 };
 
-pub(in crate::plan) fn of(victims: Victims, corruption: Corruption, seed: u64) -> TypedFault {
-    TypedFault::new(&KIND, victims, Damage { corruption, seed })
-}
-
-struct Damage {
-    corruption: Corruption,
+pub(in crate::plan) struct Damage {
+    pub corruption: Corruption,
     /// Selects the file and the offset.
-    seed: u64,
+    pub seed: u64,
 }
 
 impl Injectable for Damage {
@@ -43,7 +35,7 @@ impl Injectable for Damage {
             // Each node loses different data.
             let seed = self.seed.wrapping_add(u64::from(node.0));
             Reversible {
-                action: Action::damage(node, self.corruption, seed),
+                action: Action::Damage { node, corruption: self.corruption, seed },
                 undo: Action::StartDamaged { node },
             }
         };
@@ -51,21 +43,21 @@ impl Injectable for Damage {
         Ok(Injected::Actions(Injection::per_node("damage to files of", site.nodes(), &suffix, step)))
     }
 
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        Some(Fault::damage(victims, self.corruption, self.seed))
+    fn is_instant(&self) -> bool {
+        true
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let expected = format!("one of {}", Corruption::ALL.map(|kind| kind.to_string()).join(", "));
     let victims = Victims::read(words)?;
     let corruption = words.read(&expected)?;
     let seed = if words.take("draw") { words.read("a number like 17")? } else { 0 };
-    Ok(of(victims, corruption, seed))
+    Ok(Fault::damage(victims, corruption, seed))
 }
 
 /// One node at a time, so that the others have the data.
-fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+fn generate(settings: &Settings, count: usize) -> Vec<Entry> {
     let mut rng = generator(settings.seed, Stream::Damage);
     let mut corruptions = Corruption::ALL.to_vec();
     corruptions.retain(|corruption| corruption.spares_the_last());
@@ -76,7 +68,7 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
         let victims = leader_or_one(settings, &mut rng);
         let seed = u64::from(rng.random::<u32>());
         let fault = Fault::damage(victims, corruption, seed);
-        faults.push(PlannedFault { at_ms, for_ms: 0, anchor: None, fault });
+        faults.push(Entry::timed(at_ms, 0, fault));
     }
     faults
 }

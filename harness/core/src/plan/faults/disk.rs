@@ -6,30 +6,23 @@ use rand::RngExt;
 
 use crate::cluster::Action;
 use crate::lab::disk::DiskFault;
-use crate::plan::kind::{Generator, Kind, Needs, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Injection, Reversible, Site};
 use crate::plan::slot::{leader_or_one, times};
-use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
-use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, Victims, Words};
+use crate::plan::{Entry, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "disk fault",
-    plural: "disk faults",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "disk", read }],
-    needs: Needs::Bystanders(2, "other faults may have stopped the only node"),
-    overlap: Overlap::Free,
     generator: Some(Generator::Own(generate)),
-    ..Kind::new("disk", FaultKind::Disk)
+    ..Definition::NONE
 };
 
 /// The failing sync is one of the next `SYNCS_MAX`.
 const SYNCS_MAX: u64 = 20;
 /// Sync latency of a slow disk: from noticeable to long enough that a leader steps down.
 const SLOW_MS: std::ops::RangeInclusive<u64> = 20..=300;
-
-pub(in crate::plan) fn of(victims: Victims, fault: DiskFault) -> TypedFault {
-    TypedFault::new(&KIND, victims, fault)
-}
 
 impl Injectable for DiskFault {
     fn text(&self, victims: &Victims) -> String {
@@ -42,18 +35,18 @@ impl Injectable for DiskFault {
 
     fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
         let step = |node| Reversible {
-            action: Action::disk_fault(node, *self),
-            undo: Action::clear_disk_fault(node),
+            action: Action::DiskFault { node, fault: *self },
+            undo: Action::ClearDiskFault { node },
         };
         Ok(Injected::Actions(Injection::per_node("disk fault on", site.nodes(), &format!(" ({self})"), step)))
     }
 
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        Some(Fault::disk(victims, *self))
+    fn is_instant(&self) -> bool {
+        matches!(self, DiskFault::Errors { .. })
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
     let fault = if words.take("full") {
         DiskFault::Full
@@ -64,10 +57,10 @@ fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     } else {
         return Err(words.error("`full`, `slow` or `fails`"));
     };
-    Ok(of(victims, fault))
+    Ok(Fault::disk(victims, fault))
 }
 
-fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+fn generate(settings: &Settings, count: usize) -> Vec<Entry> {
     let mut rng = generator(settings.seed, Stream::Disk);
     let times = times(settings.time_ms, count, &mut rng);
     let mut faults = Vec::new();
@@ -80,8 +73,8 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
         };
         let fault = Fault::disk(victims, disk_fault);
         // A node exits on the first error and is restarted at once.
-        let for_ms = if fault.is_moment() { 0 } else { for_ms };
-        faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault });
+        let for_ms = if fault.is_instant() { 0 } else { for_ms };
+        faults.push(Entry::timed(at_ms, for_ms, fault));
     }
     faults
 }

@@ -3,24 +3,19 @@
 use ordeal_client::wire::GroupId;
 use rand::RngExt;
 
-use crate::plan::kind::{Driver, Generator, Kind, Needs, Overlap, Syntax};
-use crate::plan::typed_fault::TypedFault;
-use crate::plan::{Fault, FaultKind, SyntaxError, Words};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::{AdminChange, SyntaxError, Words};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "group departure",
-    plural: "group departures",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "leave", read }],
-    needs: Needs::Groups,
-    driver: Driver::Admin,
-    overlap: Overlap::Free,
-    generator: Some(Generator::Shared(|slot| Fault::JoinLeave {
-        group: slot.rng.random_range(1..=slot.settings.groups),
+    generator: Some(Generator::Shared(|slot| {
+        Fault::admin(AdminChange::Leave { group: slot.rng.random_range(1..=slot.settings.groups) })
     })),
-    ..Kind::new("join-leave", FaultKind::JoinLeave)
+    ..Definition::NONE
 };
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let GroupId(group) = words.read("a group like g1")?;
-    Ok(Fault::JoinLeave { group }.into())
+    Ok(Fault::admin(AdminChange::Leave { group }))
 }

@@ -1,26 +1,19 @@
 //! `kill leader`: SIGKILL, undone by a restart.
 
 use crate::cluster::Action;
-use crate::plan::kind::{Effect, Generator, Kind, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Injection, Reversible, Site};
 use crate::plan::slot::choose;
-use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
-use crate::plan::{Fault, FaultKind, SyntaxError, Victims, Words};
+use crate::plan::{SyntaxError, Victims, Words};
 
-pub(crate) static KIND: Kind = Kind {
-    singular: "kill",
-    plural: "kills",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "kill", read }],
-    effect: Effect::Down,
-    overlap: Overlap::Free,
-    generator: Some(Generator::Shared(|slot| Fault::Kill { victims: choose(slot.choice, slot.order) })),
-    ..Kind::new("kill", FaultKind::Kill)
+    generator: Some(Generator::Shared(|slot| Fault::kill(choose(slot.choice, slot.order)))),
+    ..Definition::NONE
 };
 
-pub(crate) fn of(victims: Victims) -> TypedFault {
-    TypedFault::new(&KIND, victims, Kill)
-}
-
-struct Kill;
+pub(in crate::plan) struct Kill;
 
 impl Injectable for Kill {
     fn text(&self, victims: &Victims) -> String {
@@ -32,11 +25,11 @@ impl Injectable for Kill {
         Ok(Injected::Actions(Injection::per_node("kill", site.nodes(), "", step)))
     }
 
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        Some(Fault::Kill { victims })
+    fn stops_nodes(&self) -> bool {
+        true
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
-    Ok(of(Victims::read(words)?))
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+    Ok(Fault::kill(Victims::read(words)?))
 }

@@ -2,25 +2,48 @@
 
 use std::fmt;
 
-use crate::plan::kind::{Driver, Generator, Kind, Needs, Overlap, Syntax};
+use serde::{Deserialize, Serialize};
+
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
 use crate::plan::slot::Slot;
-use crate::plan::typed_fault::TypedFault;
-use crate::plan::{Fault, FaultKind, Moment, Part, SyntaxError, Words};
+use crate::plan::{AdminChange, SyntaxError, Words};
 use crate::text::write_name;
 
-pub(super) static KIND: Kind = Kind {
-    singular: "kill during a migration",
-    plural: "kills during a migration",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "kill-mover", read }],
-    needs: Needs::Groups,
-    driver: Driver::Admin,
-    overlap: Overlap::Free,
     generator: Some(Generator::Shared(generate)),
-    ..Kind::new("kill-mover", FaultKind::KillMover)
+    ..Definition::NONE
 };
 
 const PARTS: [Part; 3] = [Part::Source, Part::Recipient, Part::Controller];
 const MOMENTS: [Moment; 4] = [Moment::Opened, Moment::Copied, Moment::Frozen, Moment::Over];
+
+/// A leader that is involved in a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Part {
+    /// The leader of the donor group.
+    Source,
+    /// The leader of the recipient group.
+    Recipient,
+    /// The leader of the controller.
+    Controller,
+}
+
+/// A stage of a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Moment {
+    /// The controller has started the migration.
+    Opened,
+    /// The shard is being copied.
+    Copied,
+    /// The shard is frozen.
+    Frozen,
+    /// The shard is served again.
+    Over,
+}
 
 impl Moment {
     /// Describes the stage, for use in a sentence.
@@ -48,18 +71,18 @@ impl fmt::Display for Moment {
 }
 
 /// Every combination of leader and stage.
-pub(crate) fn targets() -> Vec<(Part, Moment)> {
+pub fn targets() -> Vec<(Part, Moment)> {
     PARTS.into_iter().flat_map(|part| MOMENTS.map(|moment| (part, moment))).collect()
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let part = words.one_of(&PARTS)?;
     let (shard, steps) = super::move_shards::read_route(words)?;
-    Ok(Fault::KillMover { shard, steps, part, moment: words.one_of(&MOMENTS)? }.into())
+    Ok(Fault::admin(AdminChange::KillMover { shard, steps, part, moment: words.one_of(&MOMENTS)? }))
 }
 
 fn generate(mut slot: Slot<'_>) -> Fault {
     let (part, moment) = slot.movers[slot.index % slot.movers.len()];
     let (shard, steps) = super::move_shards::draw_route(&mut slot);
-    Fault::KillMover { shard, steps, part, moment }
+    Fault::admin(AdminChange::KillMover { shard, steps, part, moment })
 }

@@ -6,20 +6,22 @@ use nix::sys::signal::Signal;
 use rand::RngExt;
 
 use crate::node_id::NodeId;
-use crate::plan::kind::{Draw, Kind, KindEpisode, Planned, Syntax};
-use crate::plan::typed_fault::{Injectable, Injected, Site, Topology, TypedFault};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Draw, KindEpisode, Planned, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Site, Topology};
 use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(crate) static KIND: Kind = Kind {
-    singular: "process kill",
-    plural: "process kills",
-    syntax: &[Syntax { keyword: "kill-process", read: |words| read(words, &KIND, Signal::SIGKILL) }],
-    episode: Some(episode(|choices| draw(choices, &KIND, Signal::SIGKILL))),
-    ..Kind::new("kill-process", FaultKind::Kill)
+pub(super) static DEFINITION: Definition = Definition {
+    syntax: &[Syntax {
+        keyword: "kill-process",
+        read: |words| read(words, FaultKind::KillProcess, Signal::SIGKILL),
+    }],
+    episode: Some(episode(|choices| draw(choices, FaultKind::KillProcess, Signal::SIGKILL))),
+    ..Definition::NONE
 };
 
 /// Returns the episode of a kind that hits one process.
-pub(super) const fn episode(draw: fn(&mut Draw<'_>) -> TypedFault) -> KindEpisode {
+pub(super) const fn episode(draw: fn(&mut Draw<'_>) -> Fault) -> KindEpisode {
     KindEpisode {
         planned: Planned::WithRoles,
         weight: 2,
@@ -29,26 +31,22 @@ pub(super) const fn episode(draw: fn(&mut Draw<'_>) -> TypedFault) -> KindEpisod
     }
 }
 
-pub(super) fn read(
-    words: &mut Words<'_>,
-    kind: &'static Kind,
-    signal: Signal,
-) -> Result<TypedFault, SyntaxError> {
+pub(super) fn read(words: &mut Words<'_>, kind: FaultKind, signal: Signal) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
     words.must("number")?;
     let index = words.read::<NonZeroUsize>("a number like 2")?.get() - 1;
-    Ok(TypedFault::new(kind, victims, Halt { kind, index, signal }))
+    Ok(Fault::new(kind, victims, Halt { kind, index, signal }))
 }
 
-pub(super) fn draw(choices: &mut Draw<'_>, kind: &'static Kind, signal: Signal) -> TypedFault {
+pub(super) fn draw(choices: &mut Draw<'_>, kind: FaultKind, signal: Signal) -> Fault {
     let victims = choices.one_node();
     let index = choices.rng.random_range(0..choices.role.processes.max(1));
-    TypedFault::new(kind, victims, Halt { kind, index, signal })
+    Fault::new(kind, victims, Halt { kind, index, signal })
 }
 
 /// A signal to one process and its descendants.
 struct Halt {
-    kind: &'static Kind,
+    kind: FaultKind,
     /// The position of the process, from 0.
     index: usize,
     signal: Signal,

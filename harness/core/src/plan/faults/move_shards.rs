@@ -3,20 +3,15 @@
 use ordeal_client::wire::ShardId;
 use rand::RngExt;
 
-use crate::plan::kind::{Driver, Generator, Kind, Needs, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
 use crate::plan::slot::Slot;
-use crate::plan::typed_fault::TypedFault;
-use crate::plan::{Fault, FaultKind, SyntaxError, Words};
+use crate::plan::{AdminChange, SyntaxError, Words};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "shard migration",
-    plural: "shard migrations",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "move", read }],
-    needs: Needs::Groups,
-    driver: Driver::Admin,
-    overlap: Overlap::Free,
     generator: Some(Generator::Shared(generate)),
-    ..Kind::new("move-shards", FaultKind::MoveShards)
+    ..Definition::NONE
 };
 
 /// Parses a shard and the distance to its new group: `s3 +1`.
@@ -30,12 +25,12 @@ pub(super) fn draw_route(slot: &mut Slot<'_>) -> (u32, u32) {
     (slot.rng.random_range(0..slot.settings.shards), slot.rng.random_range(1..slot.settings.groups.max(2)))
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let (shard, steps) = read_route(words)?;
-    Ok(Fault::MoveShards { shard, steps }.into())
+    Ok(Fault::admin(AdminChange::MoveShard { shard, steps }))
 }
 
 fn generate(mut slot: Slot<'_>) -> Fault {
     let (shard, steps) = draw_route(&mut slot);
-    Fault::MoveShards { shard, steps }
+    Fault::admin(AdminChange::MoveShard { shard, steps })
 }

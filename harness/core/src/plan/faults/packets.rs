@@ -20,22 +20,18 @@ use super::partition::{Ways, links_between, read_others};
 use crate::cluster::Action;
 use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::kind::{Effect, Generator, Kind, Needs, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::injectable::{Aim, Injectable, Injected, Injection, Site};
 use crate::plan::slot::{shuffled_nodes, times};
-use crate::plan::typed_fault::{Aim, Injectable, Injected, Injection, Site, TypedFault};
-use crate::plan::{Fault, FaultKind, PlannedFault, Role, Settings, SyntaxError, Victims, Words};
+use crate::plan::{Entry, FaultKind, Role, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 use crate::text::write_name;
 
-pub(crate) static KIND: Kind = Kind {
-    singular: "packet fault",
-    plural: "packet faults",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "packets", read }],
-    needs: Needs::Nodes(2, "one node has no links"),
-    effect: Effect::Links,
-    overlap: Overlap::Free,
     generator: Some(Generator::Own(generate)),
-    ..Kind::new("packets", FaultKind::Packets)
+    ..Definition::NONE
 };
 
 /// Selects links relative to a fault's victims.
@@ -77,43 +73,21 @@ impl Reach {
     }
 }
 
-impl Fault {
-    /// Returns the links that a packet fault with resolved victims impairs, or `None` for any other fault.
-    #[must_use]
-    pub fn impaired_links(&self, cluster: &[NodeId]) -> Option<ImpairedLinks> {
-        let Fault::Packets { reach, victims, treatment: impairment, .. } = self else { return None };
-        Some(links_in_reach(*reach, victims, impairment, cluster))
-    }
-}
-
-pub(in crate::plan) fn of(victims: Victims, reach: Reach, impairment: Impairment, seed: u64) -> TypedFault {
-    TypedFault::new(&KIND, victims, Packets { reach, others: Vec::new(), impairment, seed })
-}
-
-/// Returns a fault of the packets that the victims send to `others`.
-pub(crate) fn between(
-    victims: Victims,
-    others: Vec<NodeId>,
-    impairment: Impairment,
-    seed: u64,
-) -> TypedFault {
-    TypedFault::new(&KIND, victims, Packets { reach: Reach::Along, others, impairment, seed })
-}
-
 /// Returns the actions that impair links.
-pub(crate) fn injection(impaired: ImpairedLinks, impairment: Impairment, seed: u64) -> Injection {
-    let action = Action::impair(impaired.links.clone(), impairment, seed);
-    let undo = Action::impair(impaired.links, Impairment::default(), seed);
+pub fn injection(impaired: ImpairedLinks, impairment: Impairment, seed: u64) -> Injection {
+    let action = Action::Impair { links: impaired.links.clone(), impairment, seed };
+    let undo = Action::Impair { links: impaired.links, impairment: Impairment::default(), seed };
     Injection::single(impaired.name, action, undo)
 }
 
-struct Packets {
-    reach: Reach,
+/// The parameters of a packet fault.
+pub struct Packets {
+    pub reach: Reach,
     /// The receivers, if the fault is between two sets of nodes.
-    others: Vec<NodeId>,
-    impairment: Impairment,
+    pub others: Vec<NodeId>,
+    pub impairment: Impairment,
     /// Seeds the decisions about individual packets.
-    seed: u64,
+    pub seed: u64,
 }
 
 impl Injectable for Packets {
@@ -148,13 +122,6 @@ impl Injectable for Packets {
     fn other_nodes(&self) -> &[NodeId] {
         &self.others
     }
-
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        if !self.others.is_empty() {
-            return None;
-        }
-        Some(Fault::packets(self.reach, victims, self.impairment, self.seed))
-    }
 }
 
 fn links_in_reach(
@@ -175,7 +142,7 @@ fn links_in_reach(
 }
 
 /// Parses the words after `packets`.
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let reach = words.one_of(&Reach::ALL)?;
     let sets = node_sets(words.clone());
     let mut victims = Victims::read(words)?;
@@ -194,7 +161,7 @@ fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     }
     let impairment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
-    Ok(TypedFault::new(&KIND, victims, Packets { reach, others, impairment, seed }))
+    Ok(Fault::new(FaultKind::Packets, victims, Packets { reach, others, impairment, seed }))
 }
 
 /// Returns the nodes that each of the next words stands for.
@@ -257,7 +224,7 @@ fn impairments(rng: &mut Pcg64Mcg) -> Vec<(Impairment, Scope)> {
     all
 }
 
-fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+fn generate(settings: &Settings, count: usize) -> Vec<Entry> {
     let rng = &mut generator(settings.seed, Stream::Packets);
     let times = times(settings.time_ms, count, rng);
     let mut impairments = impairments(rng).into_iter().cycle();
@@ -276,7 +243,7 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
         };
         let seed = rng.random_range(0..1 << 32);
         let fault = Fault::packets(reach, victims, impairment, seed);
-        faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault });
+        faults.push(Entry::timed(at_ms, for_ms, fault));
     }
     faults
 }
@@ -287,7 +254,8 @@ mod tests {
 
     fn check(text: &str, name: &str, links: &str) {
         let fault = Fault::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
-        let impaired = fault.impaired_links(&[1, 2, 3].map(NodeId)).expect("a packet fault");
+        let Packets { reach, impairment, .. } = fault.parameters().expect("a packet fault");
+        let impaired = links_in_reach(*reach, fault.victims_or_empty(), impairment, &[1, 2, 3].map(NodeId));
         let found: Vec<String> = impaired.links.iter().map(Link::to_string).collect();
         assert_eq!((impaired.name.as_str(), found.join(" ").as_str()), (name, links), "{text}");
     }

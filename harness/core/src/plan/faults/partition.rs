@@ -14,20 +14,16 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::Action;
 use crate::lab::{Link, Shape};
 use crate::node_id::NodeId;
-use crate::plan::kind::{Effect, Generator, Kind, Needs, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::injectable::{Aim, Injectable, Injected, Injection, Site, Topology};
 use crate::plan::slot::Slot;
-use crate::plan::typed_fault::{Aim, Injectable, Injected, Injection, Site, Topology, TypedFault};
-use crate::plan::{Fault, FaultKind, Role, SyntaxError, Victims, Words};
+use crate::plan::{Role, SyntaxError, Victims, Words};
 
-pub(crate) static KIND: Kind = Kind {
-    singular: "partition",
-    plural: "partitions",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "partition", read: read_shape }, Syntax { keyword: "cut", read: read_cut }],
-    needs: Needs::Nodes(2, "one node has no links"),
-    effect: Effect::Links,
-    overlap: Overlap::Free,
     generator: Some(Generator::Shared(generate)),
-    ..Kind::new("partition", FaultKind::Partition)
+    ..Definition::NONE
 };
 
 /// A partition whose victims are resolved.
@@ -66,32 +62,8 @@ impl fmt::Display for Ways {
     }
 }
 
-impl Fault {
-    /// Returns the links that a partition with resolved victims cuts, or `None` for any other fault. The
-    /// spare node may vote and lead, so it is cut from the same nodes as the last node.
-    #[must_use]
-    pub fn cut(&self, cluster: &[NodeId], spare: Option<NodeId>) -> Option<Cut> {
-        match self {
-            Fault::Partition { shape, around } => Some(cut_in_shape(*shape, around, cluster, spare)),
-            Fault::Cut { victims, ways } => {
-                Some(Sides { ways: *ways, others: Vec::new() }.cut(victims, cluster, spare))
-            }
-            _ => None,
-        }
-    }
-}
-
-pub(in crate::plan) fn in_shape(around: Victims, shape: Shape) -> TypedFault {
-    TypedFault::new(&KIND, around, shape)
-}
-
-/// Returns a cut between the victims and `others`, or all other nodes if that is empty.
-pub(crate) fn between(victims: Victims, ways: Ways, others: Vec<NodeId>) -> TypedFault {
-    TypedFault::new(&KIND, victims, Sides { ways, others })
-}
-
 /// Returns the actions that cut links.
-pub(crate) fn injection(cut: Cut) -> Injection {
+pub fn injection(cut: Cut) -> Injection {
     Injection::single(cut.name, Action::Cut { links: cut.links }, Action::Heal)
 }
 
@@ -132,10 +104,10 @@ pub(super) fn read_others(
 }
 
 /// The parameters of `cut`.
-struct Sides {
-    ways: Ways,
+pub struct Sides {
+    pub ways: Ways,
     /// The far side. If it is empty, that is every node but the victims.
-    others: Vec<NodeId>,
+    pub others: Vec<NodeId>,
 }
 
 impl Sides {
@@ -169,10 +141,6 @@ impl Injectable for Sides {
     fn other_nodes(&self) -> &[NodeId] {
         &self.others
     }
-
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        if self.others.is_empty() { Some(Fault::Cut { victims, ways: self.ways }) } else { None }
-    }
 }
 
 impl Injectable for Shape {
@@ -194,10 +162,6 @@ impl Injectable for Shape {
 
     fn aim(&self) -> Aim {
         Aim::Shape
-    }
-
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        Some(Fault::Partition { shape: *self, around: victims })
     }
 }
 
@@ -262,7 +226,7 @@ fn words(nodes: &[NodeId]) -> String {
     sorted.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
 }
 
-fn read_shape(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read_shape(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let shape = words.one_of(&Shape::ALL)?;
     let group = words.peek_name().filter(|nodes| nodes.len() > 1);
     let around = Victims::read(words)?;
@@ -271,22 +235,22 @@ fn read_shape(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
         (Some(nodes), Shape::Isolate) => (nodes, Ways::Both),
         (Some(nodes), Shape::Mute) => (nodes, Ways::Out),
         (Some(nodes), Shape::Deaf) => (nodes, Ways::In),
-        _ => return Ok(in_shape(around, shape)),
+        _ => return Ok(Fault::partition(around, shape)),
     };
-    Ok(between(Victims::Nodes(nodes), ways, Vec::new()))
+    Ok(Fault::cut(Victims::Nodes(nodes), ways, Vec::new()))
 }
 
-fn read_cut(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read_cut(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
     if words.peek().is_none_or(|word| ["for", "then", "seed"].contains(&word)) {
-        return Ok(between(victims, Ways::Both, Vec::new()));
+        return Ok(Fault::cut(victims, Ways::Both, Vec::new()));
     }
     let directions = words.one_of(&Ways::ALL)?;
     if words.take("rest") {
-        return Ok(between(victims, directions, Vec::new()));
+        return Ok(Fault::cut(victims, directions, Vec::new()));
     }
     let others = read_others(words, &victims, "`rest`, or the nodes on the other side")?;
-    Ok(between(victims, directions, others))
+    Ok(Fault::cut(victims, directions, others))
 }
 
 fn generate(slot: Slot<'_>) -> Fault {
@@ -295,7 +259,7 @@ fn generate(slot: Slot<'_>) -> Fault {
         true => Victims::Role { role: Role::Leader, otherwise: slot.order },
         false => Victims::Nodes(slot.order),
     };
-    Fault::Partition { shape, around }
+    Fault::partition(around, shape)
 }
 
 #[cfg(test)]
@@ -312,7 +276,7 @@ mod tests {
             Some(leader) => Victims::leader(leader),
             None => Victims::Nodes(order.clone()),
         };
-        let cut = Fault::Partition { shape, around }.cut(&order, spare.map(NodeId)).expect("a partition");
+        let cut = cut_in_shape(shape, &around, &order, spare.map(NodeId));
         assert_eq!((cut.name.as_str(), cut.links.len()), (expected, links));
     }
 
@@ -347,14 +311,14 @@ mod tests {
             (Ways::In, "cut n1 n2 < rest", 6),
             (Ways::Both, "cut n1 n2 <> rest", 12),
         ] {
-            let fault = Fault::Cut { victims: Victims::Nodes(nodes[..2].to_vec()), ways: directions };
-            let cut = fault.cut(&nodes, None).expect("a partition");
+            let victims = Victims::Nodes(nodes[..2].to_vec());
+            let sides = Sides { ways: directions, others: Vec::new() };
+            let cut = sides.cut(&victims, &nodes, None);
             assert_eq!((cut.name.as_str(), cut.links.len()), (expected, links));
-            let with_spare = fault.cut(&nodes, Some(NodeId(6))).expect("a partition");
+            let with_spare = sides.cut(&victims, &nodes, Some(NodeId(6)));
             assert_eq!(with_spare.links.len(), links / 3 * 4, "the spare is a fourth node on the other side");
             let first = Link { from: NodeId(1), to: NodeId(3) };
             assert_eq!(cut.links.contains(&first), directions != Ways::In);
         }
-        assert_eq!(Fault::Kill { victims: Victims::Nodes(vec![]) }.cut(&nodes, None), None);
     }
 }

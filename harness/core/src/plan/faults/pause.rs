@@ -1,26 +1,19 @@
 //! `pause leader`: SIGSTOP, undone by SIGCONT.
 
 use crate::cluster::Action;
-use crate::plan::kind::{Effect, Generator, Kind, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Injection, Reversible, Site};
 use crate::plan::slot::choose;
-use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
-use crate::plan::{Fault, FaultKind, SyntaxError, Victims, Words};
+use crate::plan::{SyntaxError, Victims, Words};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "pause",
-    plural: "pauses",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "pause", read }],
-    effect: Effect::Paused,
-    overlap: Overlap::Free,
-    generator: Some(Generator::Shared(|slot| Fault::Pause { victims: choose(slot.choice, slot.order) })),
-    ..Kind::new("pause", FaultKind::Pause)
+    generator: Some(Generator::Shared(|slot| Fault::pause(choose(slot.choice, slot.order)))),
+    ..Definition::NONE
 };
 
-pub(in crate::plan) fn of(victims: Victims) -> TypedFault {
-    TypedFault::new(&KIND, victims, Pause)
-}
-
-struct Pause;
+pub(in crate::plan) struct Pause;
 
 impl Injectable for Pause {
     fn text(&self, victims: &Victims) -> String {
@@ -32,11 +25,11 @@ impl Injectable for Pause {
         Ok(Injected::Actions(Injection::per_node("pause", site.nodes(), "", step)))
     }
 
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        Some(Fault::Pause { victims })
+    fn stops_nodes(&self) -> bool {
+        true
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
-    Ok(of(Victims::read(words)?))
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+    Ok(Fault::pause(Victims::read(words)?))
 }

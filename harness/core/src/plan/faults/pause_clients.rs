@@ -5,15 +5,13 @@ use std::time::Duration;
 use rand::RngExt;
 
 use crate::cluster::until;
-use crate::plan::kind::{Draw, Kind, KindEpisode, Overlap, Planned, Syntax};
-use crate::plan::typed_fault::{Injectable, Injected, Site, Topology, TypedFault};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Draw, KindEpisode, Planned, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Site, Topology};
 use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "client pause",
-    plural: "client pauses",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "pause-clients", read }],
-    overlap: Overlap::Never,
     episode: Some(KindEpisode {
         planned: Planned::WithRoles,
         has_victims: false,
@@ -21,7 +19,7 @@ pub(super) static KIND: Kind = Kind {
         suitable_role: "a node that serves the workload's clients",
         ..KindEpisode::new(draw)
     }),
-    ..Kind::new("pause-clients", FaultKind::Pause)
+    ..Definition::NONE
 };
 
 /// A client finishes its operation before it pauses.
@@ -63,12 +61,12 @@ impl Injectable for Half {
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let is_odd = words.one_of(&["even", "odd"])? == "odd";
-    Ok(TypedFault::without_victims(&KIND, Half { is_odd }))
+    Ok(Fault::without_victims(FaultKind::PauseClients, Half { is_odd }))
 }
 
-fn draw(choices: &mut Draw<'_>) -> TypedFault {
+fn draw(choices: &mut Draw<'_>) -> Fault {
     let is_odd = choices.rng.random() && choices.clients > 1;
-    TypedFault::without_victims(&KIND, Half { is_odd })
+    Fault::without_victims(FaultKind::PauseClients, Half { is_odd })
 }

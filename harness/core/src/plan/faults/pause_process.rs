@@ -4,12 +4,13 @@ use nix::sys::signal::Signal;
 
 use super::kill_process::{draw, episode, read};
 use crate::plan::FaultKind;
-use crate::plan::kind::{Kind, Syntax};
+use crate::plan::definition::{Definition, Syntax};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "process pause",
-    plural: "process pauses",
-    syntax: &[Syntax { keyword: "pause-process", read: |words| read(words, &KIND, Signal::SIGSTOP) }],
-    episode: Some(episode(|choices| draw(choices, &KIND, Signal::SIGSTOP))),
-    ..Kind::new("pause-process", FaultKind::Pause)
+pub(super) static DEFINITION: Definition = Definition {
+    syntax: &[Syntax {
+        keyword: "pause-process",
+        read: |words| read(words, FaultKind::PauseProcess, Signal::SIGSTOP),
+    }],
+    episode: Some(episode(|choices| draw(choices, FaultKind::PauseProcess, Signal::SIGSTOP))),
+    ..Definition::NONE
 };

@@ -10,26 +10,18 @@ use rand::seq::SliceRandom;
 
 use crate::cluster::Action;
 use crate::lab::disk::{Loss, Torn};
-use crate::plan::kind::{Effect, Generator, Kind, Needs, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::injectable::{Aim, Injectable, Injected, Injection, Site};
 use crate::plan::slot::{Extent, shuffled_nodes, times};
-use crate::plan::typed_fault::{Aim, Injectable, Injected, Injection, Site, TypedFault};
-use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, Victims, Words};
+use crate::plan::{Entry, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "power failure",
-    plural: "power failures",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "power", read }],
-    needs: Needs::Bystanders(2, "other faults may have stopped the only node"),
-    effect: Effect::Down,
-    overlap: Overlap::Free,
     generator: Some(Generator::Own(generate)),
-    ..Kind::new("power", FaultKind::Power)
+    ..Definition::NONE
 };
-
-pub(in crate::plan) fn of(victims: Victims, loss: Loss) -> TypedFault {
-    TypedFault::new(&KIND, victims, loss)
-}
 
 impl Injectable for Loss {
     fn text(&self, victims: &Victims) -> String {
@@ -52,12 +44,12 @@ impl Injectable for Loss {
         Aim::Machines
     }
 
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        Some(Fault::Power { victims, loss: *self })
+    fn is_instant(&self) -> bool {
+        true
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
     let mut loss = Loss::ALL;
     if words.take("keep") {
@@ -69,11 +61,11 @@ fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
         words.must("draw")?;
         loss.seed = words.read("a number like 17")?;
     }
-    Ok(of(victims, loss))
+    Ok(Fault::power(victims, loss))
 }
 
 /// Power returns at once, so that other faults find running nodes.
-fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+fn generate(settings: &Settings, count: usize) -> Vec<Entry> {
     let mut rng = generator(settings.seed, Stream::Power);
     let mut others = [Extent::Majority, Extent::Leader, Extent::One, Extent::All, Extent::Leader];
     others.shuffle(&mut rng);
@@ -87,8 +79,8 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
         let torn = if rng.random_bool(0.5) { Torn::Sector } else { Torn::Block };
         let part = Loss { keep_percent, torn, seed: u64::from(rng.random::<u32>()) };
         let loss = if keep_percent == 0 { Loss::ALL } else { part };
-        let fault = Fault::Power { victims: extent.victims(nodes), loss };
-        faults.push(PlannedFault { at_ms, for_ms: 0, anchor: None, fault });
+        let fault = Fault::power(extent.victims(nodes), loss);
+        faults.push(Entry::timed(at_ms, 0, fault));
     }
     faults
 }

@@ -5,28 +5,21 @@ use rand_pcg::Pcg64Mcg;
 
 use crate::cluster::Action;
 use crate::lab::limits::ResourceLimit;
-use crate::plan::kind::{Generator, Kind, Needs, Overlap, Syntax};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Generator, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Injection, Reversible, Site};
 use crate::plan::slot::draw_variants;
-use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
-use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
+use crate::plan::{Entry, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "resource limit",
-    plural: "resource limits",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "limit", read }],
-    needs: Needs::Bystanders(3, "other faults may have stopped every node"),
-    overlap: Overlap::Free,
     generator: Some(Generator::Own(generate)),
-    ..Kind::new("resources", FaultKind::Resources)
+    ..Definition::NONE
 };
 
-/// The keyword of the first release. It is still read, but never printed.
+/// The keyword in some stored schedules. It is read, but never printed.
 pub(in crate::plan) const OLD_KEYWORD: &str = "strain";
-
-pub(in crate::plan) fn of(victims: Victims, limit: ResourceLimit) -> TypedFault {
-    TypedFault::new(&KIND, victims, limit)
-}
 
 impl Injectable for ResourceLimit {
     fn text(&self, victims: &Victims) -> String {
@@ -34,25 +27,25 @@ impl Injectable for ResourceLimit {
     }
 
     fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
-        let step = |node| Reversible { action: Action::limit(node, *self), undo: Action::clear_limit(node) };
+        let step = |node| Reversible {
+            action: Action::Limit { node, limit: *self },
+            undo: Action::ClearLimit { node },
+        };
         Ok(Injected::Actions(Injection::per_node("limit", site.nodes(), &format!(" {self}"), step)))
     }
 
-    fn variant(&self, victims: Victims) -> Option<Fault> {
-        Some(Fault::Resources { victims, strain: *self })
+    fn stops_nodes(&self) -> bool {
+        matches!(self, ResourceLimit::Memory { .. })
     }
 }
 
-pub(in crate::plan) fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
-    Ok(of(Victims::read(words)?, words.read(ResourceLimit::EXPECTED)?))
+pub(in crate::plan) fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+    Ok(Fault::limit(Victims::read(words)?, words.read(ResourceLimit::EXPECTED)?))
 }
 
-fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
+fn generate(settings: &Settings, count: usize) -> Vec<Entry> {
     let mut rng = generator(settings.seed, Stream::Resources);
-    draw_variants(settings, count, limits(settings, &mut rng), rng, |victims, limit| Fault::Resources {
-        victims,
-        strain: limit,
-    })
+    draw_variants(settings, count, limits(settings, &mut rng), rng, Fault::limit)
 }
 
 fn limits(settings: &Settings, rng: &mut Pcg64Mcg) -> Vec<ResourceLimit> {

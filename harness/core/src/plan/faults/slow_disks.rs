@@ -5,16 +5,15 @@
 use rand::RngExt;
 
 use crate::lab::disk::DiskFault;
-use crate::plan::kind::{Draw, Kind, KindEpisode, Syntax};
-use crate::plan::typed_fault::{Injectable, Injected, Site, TypedFault};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Draw, KindEpisode, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Site};
 use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(super) static KIND: Kind = Kind {
-    singular: "disk slowdown",
-    plural: "disk slowdowns",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "slow-disks", read }],
     episode: Some(KindEpisode::new(draw)),
-    ..Kind::new("slow-disks", FaultKind::Disk)
+    ..Definition::NONE
 };
 
 /// The delay of a sync: longer than common heartbeat intervals, and than short election timeouts.
@@ -34,12 +33,12 @@ impl Injectable for SlowDisks {
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
-    Ok(TypedFault::new(&KIND, victims, SlowDisks { ms: words.milliseconds()? }))
+    Ok(Fault::new(FaultKind::SlowDisks, victims, SlowDisks { ms: words.milliseconds()? }))
 }
 
-fn draw(choices: &mut Draw<'_>) -> TypedFault {
+fn draw(choices: &mut Draw<'_>) -> Fault {
     let ms = choices.rng.random_range(DELAY_MS);
-    TypedFault::new(&KIND, Victims::Nodes(choices.nodes.to_vec()), SlowDisks { ms })
+    Fault::new(FaultKind::SlowDisks, Victims::Nodes(choices.nodes.to_vec()), SlowDisks { ms })
 }

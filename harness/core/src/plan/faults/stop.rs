@@ -4,26 +4,19 @@ use std::time::Instant;
 
 use crate::cluster::{Action, Cluster, NodeState};
 use crate::node_id::NodeId;
-use crate::plan::kind::{Draw, Effect, Kind, KindEpisode, Planned, Syntax};
-use crate::plan::typed_fault::{Injectable, Injected, Site, TypedFault};
-use crate::plan::{FaultKind, SyntaxError, Victims, Words};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Draw, KindEpisode, Planned, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Site};
+use crate::plan::{SyntaxError, Victims, Words};
 use crate::threads::concurrently;
 
-pub(crate) static KIND: Kind = Kind {
-    singular: "stop",
-    plural: "stops",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "stop", read }],
-    effect: Effect::Down,
-    graceful: Some(of),
     episode: Some(KindEpisode { planned: Planned::Always, ..KindEpisode::new(draw) }),
-    ..Kind::new("stop", FaultKind::Kill)
+    ..Definition::NONE
 };
 
-pub(crate) fn of(victims: Victims) -> TypedFault {
-    TypedFault::new(&KIND, victims, Stop)
-}
-
-struct Stop;
+pub(in crate::plan) struct Stop;
 
 impl Injectable for Stop {
     fn text(&self, victims: &Victims) -> String {
@@ -61,10 +54,10 @@ fn start(cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
-    Ok(of(Victims::read(words)?))
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+    Ok(Fault::stop(Victims::read(words)?))
 }
 
-fn draw(choices: &mut Draw<'_>) -> TypedFault {
-    of(choices.one_node())
+fn draw(choices: &mut Draw<'_>) -> Fault {
+    Fault::stop(choices.one_node())
 }

@@ -4,17 +4,15 @@ use std::time::Duration;
 
 use crate::cluster::until;
 use crate::observe::Release;
-use crate::plan::kind::{Draw, Effect, Kind, KindEpisode, Syntax};
-use crate::plan::typed_fault::{Injectable, Injected, Site, TypedFault};
+use crate::plan::Fault;
+use crate::plan::definition::{Definition, Draw, KindEpisode, Syntax};
+use crate::plan::injectable::{Injectable, Injected, Site};
 use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(crate) static KIND: Kind = Kind {
-    singular: "sync stall",
-    plural: "sync stalls",
+pub(super) static DEFINITION: Definition = Definition {
     syntax: &[Syntax { keyword: "sync-stall", read }],
-    effect: Effect::HeldSyncs,
     episode: Some(KindEpisode::new(draw)),
-    ..Kind::new("sync-stall", FaultKind::Disk)
+    ..Definition::NONE
 };
 
 /// A node under load syncs within this time, even if it does so only once a second.
@@ -53,10 +51,10 @@ impl Injectable for Stall {
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
-    Ok(TypedFault::new(&KIND, Victims::read(words)?, Stall))
+fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+    Ok(Fault::new(FaultKind::SyncStall, Victims::read(words)?, Stall))
 }
 
-fn draw(choices: &mut Draw<'_>) -> TypedFault {
-    TypedFault::new(&KIND, choices.one_node(), Stall)
+fn draw(choices: &mut Draw<'_>) -> Fault {
+    Fault::new(FaultKind::SyncStall, choices.one_node(), Stall)
 }

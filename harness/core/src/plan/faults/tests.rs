@@ -1,33 +1,34 @@
-//! The table of kinds, and the faults that no released variant can hold.
+//! The table of kinds, and the faults that are stored as text.
 
 use std::collections::BTreeSet;
 
-use super::KINDS;
 use crate::cluster::Action;
 use crate::lab::Link;
-use crate::plan::typed_fault::{Injected, Site};
-use crate::plan::{FaultKind, PlannedFault, Script, TypedFault, Words};
+use crate::plan::Definition;
+use crate::plan::injectable::{Injected, Site};
+use crate::plan::{Entry, Fault, FaultKind, Script, Words};
 
 #[test]
-fn names_and_keywords_are_unique_and_each_family_begins_with_its_base() {
+fn names_and_keywords_are_unique_and_something_draws_each_kind() {
     let mut names = BTreeSet::new();
     let mut keywords = BTreeSet::new();
-    for kind in KINDS {
-        assert!(names.insert(kind.name), "{kind}");
-        for syntax in kind.syntax {
+    for &kind in FaultKind::ALL {
+        let definition = Definition::of(kind);
+        assert!(names.insert(kind.name()), "{kind}");
+        for syntax in definition.syntax {
             assert!(keywords.insert(syntax.keyword), "{kind}");
         }
-        assert_eq!(kind.is_base(), kind.generator.is_some(), "{kind}");
-        assert!(kind.is_base() || kind.is_opt_in() || kind.episode.is_some(), "nothing draws {kind}");
+        assert_eq!(kind.is_base(), definition.generator.is_some(), "{kind}");
+        assert!(kind.is_base() || kind.is_opt_in() || definition.episode.is_some(), "nothing draws {kind}");
     }
-    for family in FaultKind::ALL {
-        assert_eq!(serde_json::json!(family), family.base().name.replace('-', "_"));
+    for family in FaultKind::families() {
+        assert_eq!(serde_json::json!(family), family.name().replace('-', "_"));
     }
 }
 
 #[test]
-fn later_faults_survive_printing_and_json_under_their_released_kinds() {
-    for (line, released, name) in [
+fn faults_without_a_record_survive_printing_and_json() {
+    for (line, category, name) in [
         ("1.000 kill-process leader n2 number 2 for 1.000", "kill", "kill-process"),
         ("1.000 on start: pause-process it number 1 for 1.000", "pause", "pause-process"),
         ("1.000 cut-clients n1 n2 for 1.000", "partition", "cut-clients"),
@@ -41,10 +42,10 @@ fn later_faults_survive_printing_and_json_under_their_released_kinds() {
     ] {
         let faults = line.parse::<Script>().unwrap().faults;
         assert_eq!(faults[0].to_string(), line);
-        assert_eq!(faults[0].fault.kind().to_string(), released, "{line}");
+        assert_eq!(faults[0].fault().unwrap().kind.category().to_string(), category, "{line}");
         let json = serde_json::json!(faults[0]);
-        assert_eq!([&json["fault"]["kind"], &json["fault"]["true_kind"]], [released, name]);
-        assert_eq!(serde_json::from_value::<PlannedFault>(json).unwrap(), faults[0]);
+        assert_eq!([&json["fault"]["kind"], &json["fault"]["true_kind"]], [category, name]);
+        assert_eq!(serde_json::from_value::<Entry>(json).unwrap(), faults[0]);
     }
 }
 
@@ -58,12 +59,12 @@ fn a_fault_between_two_sets_hits_only_their_links() {
         ("cut leader n2 > n4", "n2→n4"),
         ("packets along n1 n2 > n3 delay=5ms seed 7", "n1→n3 n2→n3"),
     ] {
-        let fault = TypedFault::read(&mut Words::of(text)).unwrap();
+        let fault = Fault::read(&mut Words::of(text)).unwrap();
         assert_eq!(fault.to_string(), text);
         let victims = fault.victims_or_empty();
         let site = Site { victims, members: Vec::new(), spare: None, running: Vec::new(), cluster: None };
         let Ok(Injected::Actions(injection)) = fault.parameters.inject(&site) else { panic!("{text}") };
-        let (Action::Cut { links } | Action::Treat { links, .. }) = &injection.steps[0].action else {
+        let (Action::Cut { links } | Action::Impair { links, .. }) = &injection.steps[0].action else {
             panic!("{text} is no network fault")
         };
         assert_eq!(Vec::from_iter(links.iter().map(Link::to_string)).join(" "), expected);

@@ -24,7 +24,7 @@ const DUMP_TIME_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Saves the end of each node's output and of its write-ahead log.
-pub(crate) fn logs(dir: &RunDir, cluster: &Cluster) {
+pub fn logs(dir: &RunDir, cluster: &Cluster) {
     for node in cluster.all_nodes() {
         let stderr =
             tail(&cluster.log_file(node), OUTPUT_BYTES_MAX).unwrap_or_else(|error| error_text(&error));
@@ -36,7 +36,7 @@ pub(crate) fn logs(dir: &RunDir, cluster: &Cluster) {
 }
 
 /// Saves each node's process state, and the status of those that answer.
-pub(crate) fn status(dir: &RunDir, states: &[(NodeId, String)], views: &BTreeMap<NodeId, NodeView>) {
+pub fn status(dir: &RunDir, states: &[(NodeId, String)], views: &BTreeMap<NodeId, NodeView>) {
     let mut text = String::from("while frozen:\n");
     for (node, state) in states {
         let _ = writeln!(text, "  {node}: {state}");

@@ -2,7 +2,7 @@
 
 pub(super) mod diagnostics;
 mod interim;
-pub(crate) mod invariants;
+pub mod invariants;
 pub(super) mod leaders;
 pub(super) mod online;
 

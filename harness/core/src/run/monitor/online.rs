@@ -23,7 +23,7 @@ const WAITING_MAX: usize = 1 << 16;
 const TURN: Duration = Duration::from_millis(5);
 
 /// The online checker and its state.
-pub(crate) struct OnlineChecker {
+pub struct OnlineChecker {
     tap: Arc<Tap>,
     online: Online,
     events: u64,
@@ -78,7 +78,7 @@ impl OnlineChecker {
 impl Run<'_> {
     /// Creates a checker for the events recorded from now on, if one was requested and it supports the
     /// workload. It requires unique values that only plain writes set.
-    pub(crate) fn online_checker(&self) -> Option<OnlineChecker> {
+    pub fn online_checker(&self) -> Option<OnlineChecker> {
         let is_supported = self.spec.settings().workload == WorkloadKind::Register;
         (is_supported && self.spec.checks.stop_at_violation)
             .then(|| OnlineChecker::of(self.session.recorder.tap(WAITING_MAX)))
@@ -88,7 +88,7 @@ impl Run<'_> {
     ///
     /// # Errors
     /// If a finding could not be logged.
-    pub(crate) fn with_online_checker<T>(
+    pub fn with_online_checker<T>(
         &self,
         cluster: &Cluster,
         checker: Option<OnlineChecker>,
@@ -142,7 +142,7 @@ impl Run<'_> {
             frozen_ns,
         };
         self.session.screen.say(&format!("violation found: {stop}"));
-        let states = frozen.told.clone();
+        let states = frozen.descriptions.clone();
         diagnostics::logs(&self.session.dir, cluster);
         drop(frozen);
         diagnostics::status(&self.session.dir, &states, &cluster.views());

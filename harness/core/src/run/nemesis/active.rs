@@ -5,9 +5,6 @@ use std::time::{Duration, Instant};
 
 use crate::threads::Lock;
 
-#[doc(hidden)]
-pub use crate::compat::Trouble;
-
 /// How long a fault may still affect the cluster after it is undone. A cut connection resumes at the kernel's
 /// next retransmission, which can take as long as the cut did: at most 3 s.
 const GRACE_PERIOD: Duration = Duration::from_secs(3);

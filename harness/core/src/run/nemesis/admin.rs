@@ -20,13 +20,10 @@ use crate::artifacts::fault_log::{FaultEntry, FaultLog};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, TypedTrigger, Victims};
+use crate::plan::{AdminChange, Entry, Fault, FaultKind, Item, Plan, Victims};
 use crate::system::{forget_own_groups, leaders};
 use crate::units::millis;
 use migration::MigrationKill;
-
-#[doc(hidden)]
-pub use crate::compat::CALM_TIME_MAX;
 
 /// The timeout of a change with no other fault active: 100 times the usual duration, to allow for a busy
 /// machine.
@@ -47,17 +44,17 @@ pub struct Changes<'a> {
     /// The run's plan.
     pub plan: &'a Plan,
     /// The cluster.
-    pub stage: &'a dyn FaultTarget,
+    pub target: &'a dyn FaultTarget,
     /// The event log.
     pub events: &'a EventLog,
     /// Returns the nanoseconds since the run began.
     pub now_ns: &'a (dyn Fn() -> u64 + Sync),
     /// The other active faults, which may excuse a failed change.
-    pub trouble: &'a ActiveFaults,
+    pub active_faults: &'a ActiveFaults,
     /// When the workload started.
     pub start: Instant,
     /// The timeout of a change with no other fault active.
-    pub calm: Duration,
+    pub timeout: Duration,
     /// Set when the run must stop.
     pub stop: &'a Latch,
 }
@@ -72,16 +69,16 @@ pub struct Pending {
 }
 
 /// A change in progress.
-pub(crate) struct Change {
+pub struct Change {
     fault: usize,
     kind: FaultKind,
-    pub(crate) name: String,
-    pub(crate) undo: Vec<Action>,
+    pub name: String,
+    pub undo: Vec<Action>,
     evidence: Vec<Evidence>,
     /// The node that was killed for this change. It counts as an active fault until it restarts.
-    pub(crate) killed: Option<NodeId>,
+    pub killed: Option<NodeId>,
     /// The schedule entry that replays this change.
-    done: PlannedFault,
+    done: Entry,
 }
 
 /// The result of the attempts.
@@ -107,11 +104,13 @@ impl Changes<'_> {
         first: usize,
     ) -> Result<Option<Pending>, ScheduleError> {
         let (mut succeeded, mut missed) = (0, Vec::new());
-        let of_kind = (first..).zip(&self.plan.faults).filter(|(_, planned)| planned.fault.kind() == kind);
-        for (fault, planned) in of_kind {
+        for (fault, planned) in (first..).zip(&self.plan.entries) {
+            let Some(requested) = planned.fault().filter(|requested| requested.kind == kind) else {
+                continue;
+            };
             let Some(due) = self.wait_for(planned) else {
                 if !self.stop.is_set() {
-                    self.log().skipped(fault, &planned.fault.clone().into(), TRIGGER_NOT_FIRED)?;
+                    self.log().skipped(fault, requested, TRIGGER_NOT_FIRED)?;
                 }
                 return Ok(None);
             };
@@ -120,13 +119,13 @@ impl Changes<'_> {
             let mut change = Change {
                 fault,
                 kind,
-                name: planned.fault.to_string(),
+                name: requested.to_string(),
                 undo: Vec::new(),
                 evidence: Vec::new(),
                 killed: None,
-                done: planned.as_executed(at_ms, self.stage.answered()),
+                done: planned.as_executed(at_ms, self.target.answered()),
             };
-            let began = match self.begin(&planned.fault, &mut change, until)? {
+            let began = match self.begin(requested, &mut change, until)? {
                 Attempt::Verified => {
                     succeeded += 1;
                     self.stop.wait_until(until);
@@ -153,24 +152,23 @@ impl Changes<'_> {
     }
 
     /// Waits for the fault's start time and trigger, and returns that time, or `None` if the run ends first.
-    fn wait_for(&self, planned: &PlannedFault) -> Option<Instant> {
+    fn wait_for(&self, planned: &Entry) -> Option<Instant> {
         let due = self.start + Duration::from_millis(planned.at_ms);
         let time = Duration::from_millis(self.plan.settings.time_ms);
         if self.stop.wait_until(due) {
             return None;
         }
-        let typed_trigger = planned.anchor.as_ref().map(TypedTrigger::from);
-        let trigger = typed_trigger.as_ref();
+        let trigger = planned.trigger.as_ref();
         let mut watch = Watch::default();
-        while !watch.has_fired(trigger, self.stage) {
+        while !watch.has_fired(trigger, self.target) {
             let is_stopped = self.stop.wait(POLL_INTERVAL);
-            if is_stopped || has_expired(trigger, self.stage.answered(), self.start.elapsed(), time) {
-                watch.release(trigger, self.stage);
+            if is_stopped || has_expired(trigger, self.target.answered(), self.start.elapsed(), time) {
+                watch.release(trigger, self.target);
                 return None;
             }
         }
-        watch.release(trigger, self.stage);
-        Some(if planned.anchor.is_some() { Instant::now() } else { due })
+        watch.release(trigger, self.target);
+        Some(if trigger.is_some() { Instant::now() } else { due })
     }
 
     fn log(&self) -> FaultLog<'_> {
@@ -184,32 +182,33 @@ impl Changes<'_> {
 
     /// Retries a change until it is verified or must be given up.
     fn begin(&self, fault: &Fault, change: &mut Change, until: Instant) -> Result<Attempt, ScheduleError> {
-        let outcome = match fault {
-            Fault::Members { change: MembersChange::Joins(node) } => self.join(*node, change, until)?,
-            Fault::Members { change: MembersChange::Leaves(victims) } => {
+        let outcome = match fault.parameters().expect("the kind uses the admin API") {
+            AdminChange::Add { node } => self.join(*node, change, until)?,
+            AdminChange::Remove => {
+                let victims = fault.victims_or_empty();
                 let node = self.node_to_remove(victims);
                 change.name = format!("members minus {node}");
-                let found = MembersChange::Leaves(victims.found(&[node]));
-                change.done.fault = Fault::Members { change: found };
+                change.done.item = Item::Fault(Fault::remove(victims.found(&[node])));
                 change.undo = vec![Action::Add { node }];
-                self.retry(change, until, |_| self.stage.act(&Action::Remove { node }))?
+                self.retry(change, until, |_| self.target.act(&Action::Remove { node }))?
             }
-            Fault::Transfer { order } => self.retry(change, until, |change| self.transfer(order, change))?,
-            Fault::MoveShards { shard, steps } => {
+            AdminChange::Transfer { order } => {
+                self.retry(change, until, |change| self.transfer(order, change))?
+            }
+            AdminChange::MoveShard { shard, steps } => {
                 let action = Action::MoveShard { shard: *shard, steps: *steps };
-                self.retry(change, until, |_| self.stage.act(&action))?
+                self.retry(change, until, |_| self.target.act(&action))?
             }
-            Fault::JoinLeave { group } => {
+            AdminChange::Leave { group } => {
                 change.undo = vec![Action::Join { group: *group }];
-                self.retry(change, until, |_| self.stage.act(&Action::Leave { group: *group }))?
+                self.retry(change, until, |_| self.target.act(&Action::Leave { group: *group }))?
             }
-            &Fault::KillMover { shard, steps, part, moment } => {
+            &AdminChange::KillMover { shard, steps, part, moment } => {
                 let kill = MigrationKill { shard, steps, part, moment };
                 self.retry(change, until, |change| self.kill_during_migration(kill, change))?
             }
-            _ => unreachable!("{fault} does not use the admin API"),
         };
-        let fault = FaultEntry { number: change.fault, kind: change.kind.into(), name: change.name.clone() };
+        let fault = FaultEntry { number: change.fault, kind: change.kind, name: change.name.clone() };
         let done = Some(change.done.clone());
         match &outcome {
             Attempt::Verified => {
@@ -227,29 +226,29 @@ impl Changes<'_> {
     fn join(&self, node: NodeId, change: &mut Change, until: Instant) -> Result<Attempt, ScheduleError> {
         change.name = format!("members plus {node}");
         change.undo = vec![Action::Remove { node }, Action::Kill { node }];
-        match self.stage.perform(&Action::Start { node }) {
+        match self.target.perform(&Action::Start { node }) {
             Ok(started) => change.evidence.push(started),
             // Other active faults cannot explain this failure.
             Err(error) => return Err(self.log().fail(Some(change.fault), change.name.clone(), error)),
         }
-        self.retry(change, until, |_| self.stage.act(&Action::Add { node }))
+        self.retry(change, until, |_| self.target.act(&Action::Add { node }))
     }
 
     /// Transfers a group's leadership to the first eligible node in `order`.
     fn transfer(&self, order: &[NodeId], change: &mut Change) -> Result<Evidence, NotVerified> {
         let refuse = |reason: &str| Err(NotVerified::new("transfer", reason));
-        let views = self.stage.views();
+        let views = self.target.views();
         let leaders = leaders(&views);
         // Rotates through the groups from the last one, so that the controller (group 0) does not come first.
-        let before = self.plan.faults.iter().take(change.fault);
-        let turn = before.filter(|planned| planned.fault.kind() == change.kind).count();
+        let before = self.plan.entries.iter().take(change.fault).filter_map(Entry::fault);
+        let turn = before.filter(|fault| fault.kind == change.kind).count();
         let Some((&group, &(_, leader))) = leaders.iter().rev().nth(turn % leaders.len().max(1)) else {
             return refuse("no node claims to lead");
         };
         let group_view =
             views.get(&leader).and_then(|view| view.groups.iter().find(|replica| replica.group == group));
         let Some(group_view) = group_view else { return refuse("its leader does not know the group") };
-        let states = self.stage.states();
+        let states = self.target.states();
         let is_eligible = |node: &&NodeId| {
             let is_up = matches!(states.get(node), Some(NodeState::Up { .. }));
             is_up && **node != leader && group_view.voters.contains(node)
@@ -259,14 +258,15 @@ impl Changes<'_> {
         };
         change.name = format!("transfer g{group} from {leader} to {to}");
         let others = order.iter().copied().filter(|node| *node != to);
-        change.done.fault = Fault::Transfer { order: std::iter::once(to).chain(others).collect() };
-        self.stage.act(&Action::Transfer { group, to })
+        let order = std::iter::once(to).chain(others).collect();
+        change.done.item = Item::Fault(Fault::admin(AdminChange::Transfer { order }));
+        self.target.act(&Action::Transfer { group, to })
     }
 
     /// Chooses an initial member to remove. A node that joined is removed when its own fault is undone.
     fn node_to_remove(&self, victims: &Victims) -> NodeId {
         let first = self.plan.settings.node_ids();
-        let found = roles::find(victims, self.stage, &first).nodes;
+        let found = roles::find(victims, self.target, &first).nodes;
         let fallbacks = victims.named().iter().chain(&first);
         let node = found.iter().chain(fallbacks).copied().find(|node| first.contains(node));
         node.expect("a cluster has nodes")
@@ -297,10 +297,10 @@ impl Changes<'_> {
                 }
                 continue;
             }
-            if self.stop.wait(PAUSE) || (self.trouble.since(since) && Instant::now() >= until) {
+            if self.stop.wait(PAUSE) || (self.active_faults.since(since) && Instant::now() >= until) {
                 return Ok(Attempt::Missed(reason));
             }
-            if !self.trouble.since(since) && since.elapsed() >= self.calm {
+            if !self.active_faults.since(since) && since.elapsed() >= self.timeout {
                 let error = ActionError::set_up(reason);
                 return Err(self.log().fail(Some(change.fault), change.name.clone(), error));
             }
@@ -321,7 +321,7 @@ impl Changes<'_> {
                 None => return Ok(false),
             }
             if matches!(action, Action::Start { node } if change.killed == Some(*node)) {
-                self.trouble.ends();
+                self.active_faults.ends();
             }
         }
         if began {
@@ -331,12 +331,12 @@ impl Changes<'_> {
     }
 
     fn undo_one(&self, change: &Change, action: &Action) -> Result<Option<Evidence>, ScheduleError> {
-        let last_ms = self.plan.faults.iter().map(|planned| planned.until_ms()).max().unwrap_or(0);
+        let last_ms = self.plan.entries.iter().map(|planned| planned.until_ms()).max().unwrap_or(0);
         let planned_end = self.start + Duration::from_millis(last_ms);
         let since = Instant::now();
         let mut stopped_at = None;
         loop {
-            let error = match self.stage.perform(action) {
+            let error = match self.target.perform(action) {
                 Ok(proof) => return Ok(Some(proof)),
                 Err(error) => error,
             };
@@ -349,7 +349,7 @@ impl Changes<'_> {
             } else if now >= planned_end + UNDO_TIME_MAX {
                 return Ok(None);
             }
-            if !self.trouble.since(since) && since.elapsed() >= self.calm {
+            if !self.active_faults.since(since) && since.elapsed() >= self.timeout {
                 return Err(self.log().fail(Some(change.fault), format!("undo {}", change.name), error));
             }
             // Waiting on a latch that is already set would return immediately.

@@ -15,9 +15,9 @@ use crate::cluster::{Action, Evidence};
 use crate::lab::limits::ResourceLimit;
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
-use crate::plan::kind::{Effect, Overlap};
-use crate::plan::typed_fault::{Injected, Reversible, Site};
-use crate::plan::{Entry, Injection, Kind, KindSet, PlannedFault, TypedFault};
+use crate::plan::injectable::{Injected, Reversible, Site};
+use crate::plan::{Entry, Fault, FaultKind, Injection, KindSet};
+use crate::system::faults::{Effect, Overlap};
 
 // Reasons why a fault is skipped.
 const NO_VICTIM: &str = "no node matches";
@@ -44,7 +44,7 @@ pub(super) enum Outcome {
 }
 
 struct ActiveFault {
-    kind: &'static Kind,
+    kind: FaultKind,
     name: String,
     /// The nodes that it has hit. A network fault has none.
     nodes: Vec<NodeId>,
@@ -57,7 +57,7 @@ enum Remedy {
     /// Undo the actions that have taken effect.
     Undo(Vec<Reversible>),
     /// Let the fault heal itself.
-    Heal(TypedFault),
+    Heal(Fault),
 }
 
 impl<'a> Injector<'a> {
@@ -77,7 +77,7 @@ impl<'a> Injector<'a> {
     pub(super) fn inject(
         &mut self,
         number: usize,
-        fault: &TypedFault,
+        fault: &Fault,
         executed: Option<Entry>,
     ) -> Result<Outcome, ScheduleError> {
         let kind = fault.kind;
@@ -112,7 +112,7 @@ impl<'a> Injector<'a> {
     pub(super) fn apply(
         &mut self,
         number: usize,
-        kind: &'static Kind,
+        kind: FaultKind,
         injection: Injection,
         executed: Option<Entry>,
     ) -> Result<Outcome, ScheduleError> {
@@ -186,7 +186,7 @@ impl<'a> Injector<'a> {
 
     /// Returns whether an active fault has this effect on a node.
     pub(super) fn has_effect(&self, node: NodeId, effect: Effect) -> bool {
-        self.active.values().any(|active| active.kind.effect == effect && active.nodes.contains(&node))
+        self.active.values().any(|active| active.kind.effect() == effect && active.nodes.contains(&node))
     }
 
     /// Returns whether restarts have cleared all effects of an active fault.
@@ -222,7 +222,7 @@ impl<'a> Injector<'a> {
         let hit_links = cut.iter().copied().chain(merged_impairments(&actions).into_keys()).collect();
         let hit_nodes = active.nodes.clone();
         self.active.insert(number, active);
-        self.log.began(entry, cut, evidence.clone(), executed.map(PlannedFault::from))?;
+        self.log.began(entry, cut, evidence.clone(), executed.map(Entry::from))?;
         self.log.hit(number, hit_nodes, hit_links);
         Ok(Outcome::Began(evidence))
     }
@@ -232,7 +232,7 @@ impl<'a> Injector<'a> {
         Ok(Outcome::Skipped { reason })
     }
 
-    fn heal(&self, fault: &TypedFault) -> Result<Vec<Evidence>, ActionError> {
+    fn heal(&self, fault: &Fault) -> Result<Vec<Evidence>, ActionError> {
         let asked_ns = (self.log.now_ns)();
         match fault.parameters.heal(&self.site(fault)) {
             Ok(proof) => Ok(vec![self.log.evidence(asked_ns, proof)]),
@@ -260,7 +260,7 @@ impl<'a> Injector<'a> {
         Ok(evidence)
     }
 
-    fn site<'f>(&self, fault: &'f TypedFault) -> Site<'f>
+    fn site<'f>(&self, fault: &'f Fault) -> Site<'f>
     where
         'a: 'f,
     {
@@ -274,15 +274,15 @@ impl<'a> Injector<'a> {
     }
 
     /// Returns the reason if a fault's kind may not overlap with an active fault.
-    fn forbidden_overlap(&self, fault: &TypedFault) -> Option<String> {
-        if fault.kind.overlap == Overlap::Free {
+    fn forbidden_overlap(&self, fault: &Fault) -> Option<String> {
+        if fault.kind.overlap() == Overlap::Free {
             return None;
         }
         for other in self.active.values() {
-            if other.kind == fault.kind && fault.kind.overlap == Overlap::Never {
+            if other.kind == fault.kind && fault.kind.overlap() == Overlap::Never {
                 return Some(SAME_KIND_ACTIVE.to_owned());
             }
-            if other.kind.overlap != Overlap::Free
+            if other.kind.overlap() != Overlap::Free
                 && other.nodes.iter().any(|node| fault.nodes().contains(node))
             {
                 return Some(format!("`{}` is still active", other.name));
@@ -294,7 +294,7 @@ impl<'a> Injector<'a> {
     /// Returns the reason if these steps would do nothing, or if undoing them would end another fault.
     fn conflict(&self, steps: &[Reversible]) -> Option<&'static str> {
         for step in steps {
-            if let Action::Cut { links } | Action::Treat { links, .. } = &step.action {
+            if let Action::Cut { links } | Action::Impair { links, .. } = &step.action {
                 if links.is_empty() {
                     return Some(NO_LINK);
                 }
@@ -306,8 +306,8 @@ impl<'a> Injector<'a> {
     }
 
     /// Removes the links of which neither end takes faults of a kind.
-    fn drop_spared_links(&self, action: &mut Action, kind: &Kind) {
-        if let Action::Cut { links } | Action::Treat { links, .. } = action {
+    fn drop_spared_links(&self, action: &mut Action, kind: FaultKind) {
+        if let Action::Cut { links } | Action::Impair { links, .. } = action {
             let takers = self.victims.takers(kind);
             links.retain(|link| takers.contains(&link.from) || takers.contains(&link.to));
         }
@@ -327,7 +327,7 @@ impl<'a> Injector<'a> {
         let all: Vec<&Action> = self.active_steps().map(|step| &step.action).chain([action]).collect();
         match action {
             Action::Cut { .. } | Action::Heal => self.cut_exactly(cut_links(&all)),
-            Action::Treat { .. } => {
+            Action::Impair { .. } => {
                 let after = merged_impairments(&all);
                 let before = std::mem::replace(&mut self.impairments, after);
                 self.target.impair(action, &before, &self.impairments).map_err(ActionError::set_up)
@@ -352,8 +352,8 @@ impl<'a> Injector<'a> {
     /// The time of a restart that has already cleared this action's effect. Only CPU throttling survives one.
     fn ended_by_restart(&self, action: &Action, began_ns: u64) -> Option<u64> {
         match action {
-            Action::Strain { strain: ResourceLimit::Cpu { .. }, .. } => None,
-            Action::SpoilDisk { node, .. } | Action::SetClocks { node, .. } | Action::Strain { node, .. } => {
+            Action::Limit { limit: ResourceLimit::Cpu { .. }, .. } => None,
+            Action::DiskFault { node, .. } | Action::SetClocks { node, .. } | Action::Limit { node, .. } => {
                 self.target.born_since(*node, began_ns)
             }
             _ => None,
@@ -396,7 +396,7 @@ fn cut_links(actions: &[&Action]) -> BTreeSet<Link> {
 fn merged_impairments(actions: &[&Action]) -> Impairments {
     let mut all = Impairments::new();
     for action in actions {
-        let Action::Treat { links, treatment: impairment, seed } = action else { continue };
+        let Action::Impair { links, impairment, seed } = action else { continue };
         if impairment.is_none() {
             continue;
         }

@@ -4,13 +4,13 @@
 //! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own. `background` runs the
 //! system's maintenance actions beside either. `manual` takes the faults of a local cluster, which has no plan.
 
-pub(crate) mod action_error;
+pub mod action_error;
 pub mod active;
 pub mod admin;
 mod background;
-pub(crate) mod episodes;
+pub mod episodes;
 mod injector;
-pub(crate) mod manual;
+pub mod manual;
 pub(super) mod roles;
 pub mod schedule;
 mod stalls;
@@ -34,8 +34,8 @@ use crate::workload::Clients;
 use active::ActiveFaults;
 use admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
 use schedule::{Schedule, ScheduleError};
-pub(crate) use tolerated::make_tolerated;
-pub(crate) use trigger::check_triggers;
+pub use tolerated::make_tolerated;
+pub use trigger::check_triggers;
 
 /// How long a serving cluster may take to restore its initial membership.
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -109,12 +109,12 @@ impl Run<'_> {
         let (active_faults, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
         let changes = Changes {
             plan: &self.session.plan,
-            stage: target,
+            target,
             events: &self.session.events,
             now_ns: &now_ns,
-            trouble: &active_faults,
+            active_faults: &active_faults,
             start,
-            calm: CHANGE_TIMEOUT,
+            timeout: CHANGE_TIMEOUT,
             stop: self.session.stop,
         };
         let ended = |outcome: ThreadResult| outcome.inspect_err(|_| self.session.stop.set());
@@ -128,7 +128,7 @@ impl Run<'_> {
             outcome => outcome,
         };
         std::thread::scope(|scope| {
-            let kinds = FaultKind::ALL.into_iter().filter(|kind| kind.is_change());
+            let kinds = FaultKind::families().filter(|kind| kind.is_change());
             let mut threads: Vec<_> = kinds.map(|kind| scope.spawn(move || ended(change(kind)))).collect();
             threads.push(scope.spawn(|| {
                 let log = FaultLog { events: &self.session.events, now_ns: &now_ns };

@@ -11,15 +11,15 @@ use crate::system::{NodeView, leaders};
 
 /// The resolved victims of a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
+pub struct Found {
     /// The nodes.
-    pub(crate) nodes: Vec<NodeId>,
+    pub nodes: Vec<NodeId>,
     /// Whether the nodes have the requested role. Otherwise they are fallbacks.
-    pub(crate) by_role: bool,
+    pub by_role: bool,
 }
 
 /// Resolves victims to nodes of `cluster`, which may be a part of the target.
-pub(crate) fn find(victims: &Victims, target: &dyn FaultTarget, cluster: &[NodeId]) -> Found {
+pub fn find(victims: &Victims, target: &dyn FaultTarget, cluster: &[NodeId]) -> Found {
     let (role, named) = match victims {
         Victims::Nodes(nodes) => return Found { nodes: nodes.clone(), by_role: false },
         Victims::Role { role, otherwise } => (*role, otherwise),
@@ -61,7 +61,7 @@ pub(crate) fn find(victims: &Victims, target: &dyn FaultTarget, cluster: &[NodeI
 fn mover(views: &BTreeMap<NodeId, NodeView>, stages: &[MoveStage]) -> Option<NodeId> {
     let moves = |group: u32, node: NodeId| {
         let group_view = views.get(&node)?.groups.iter().find(|replica| replica.group == group)?;
-        group_view.moves.values().any(|stage| stages.contains(stage)).then_some(node)
+        group_view.moves.values().any(|target| stages.contains(target)).then_some(node)
     };
     leaders(views).into_iter().find_map(|(group, (_, node))| moves(group, node))
 }
@@ -97,8 +97,8 @@ mod tests {
         }
 
         fn views(&self) -> BTreeMap<NodeId, NodeView> {
-            let view = |node, group, stage: Option<MoveStage>| {
-                let moves = stage.map(|stage| (7, stage)).into_iter().collect();
+            let view = |node, group, target: Option<MoveStage>| {
+                let moves = target.map(|target| (7, target)).into_iter().collect();
                 let group = GroupView { group, term: 1, leads: true, moves, ..GroupView::default() };
                 (NodeId(node), NodeView { node: NodeId(node), groups: vec![group] })
             };

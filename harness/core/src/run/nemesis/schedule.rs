@@ -16,8 +16,8 @@ use crate::cluster::{Action, NodeState, NotVerified};
 use crate::lab::{Impairment, all_links};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::kind::{Driver, Effect};
-use crate::plan::{Entry, Item, KindSet, Plan, Settings, TypedFault, TypedTrigger, Victims};
+use crate::plan::{Entry, Fault, Item, KindSet, Plan, Settings, Trigger, Victims};
+use crate::system::faults::{Driver, Effect};
 use crate::units::millis;
 
 /// A schedule in progress.
@@ -59,7 +59,7 @@ impl<'a> Schedule<'a> {
     ) -> Self {
         Schedule::of_entries(
             &plan.settings,
-            plan.entries(),
+            plan.entries.clone(),
             target,
             FaultLog { events, now_ns },
             active_faults,
@@ -142,7 +142,7 @@ impl<'a> Schedule<'a> {
     /// not overlap in the recorded run keep their order, and do not overlap, in a replay that runs late.
     fn awaits_predecessor(&self, fault: usize) -> bool {
         let planned = &self.entries[fault];
-        let Some(TypedTrigger::Answered(count)) = planned.trigger else { return false };
+        let Some(Trigger::Answered(count)) = planned.trigger else { return false };
         let active = self.injector.active();
         for (number, earlier) in self.entries.iter().enumerate() {
             if earlier.at_ms >= planned.at_ms || earlier.until_ms() > planned.at_ms {
@@ -150,7 +150,7 @@ impl<'a> Schedule<'a> {
             }
             // A predecessor with another trigger, or a higher count, might never begin.
             let is_about_to_begin = self.watches.contains_key(&number)
-                && matches!(earlier.trigger, Some(TypedTrigger::Answered(own)) if own <= count);
+                && matches!(earlier.trigger, Some(Trigger::Answered(own)) if own <= count);
             if is_about_to_begin || active.contains(&number) {
                 return true;
             }
@@ -163,7 +163,7 @@ impl<'a> Schedule<'a> {
         let Some(mut watch) = self.watches.remove(&number) else { return };
         let trigger = self.entries[number].trigger.as_ref();
         // A fault that stalls the node's syncs has taken over the held one, and releases it when it ends.
-        if let Some(TypedTrigger::BeforeSync { node, .. }) = trigger
+        if let Some(Trigger::BeforeSync { node, .. }) = trigger
             && self.injector.has_effect(*node, Effect::HeldSyncs)
         {
             return;
@@ -171,7 +171,7 @@ impl<'a> Schedule<'a> {
         watch.release(trigger, self.target);
     }
 
-    fn begin(&mut self, number: usize, planned: &TypedFault, at_ms: u64) -> Result<(), ScheduleError> {
+    fn begin(&mut self, number: usize, planned: &Fault, at_ms: u64) -> Result<(), ScheduleError> {
         let mut executed = self.entries[number].as_executed(at_ms, self.target.answered());
         let _guard = self.active_faults.turn();
         let hits = self.watches.get(&number).map(Watch::hits).unwrap_or_default();
@@ -198,7 +198,7 @@ impl<'a> Schedule<'a> {
     }
 
     /// Removes the spare from the victims. It may have had the role, but a schedule cannot name it.
-    fn without_spare(&self, mut fault: TypedFault) -> TypedFault {
+    fn without_spare(&self, mut fault: Fault) -> Fault {
         if let Some(Victims::Role { otherwise, .. }) = &mut fault.victims {
             otherwise.retain(|node| Some(*node) != self.settings.spare());
         }
@@ -211,7 +211,7 @@ fn beginnings(entries: &[Entry]) -> BTreeSet<Due> {
     let mut agenda = BTreeSet::new();
     for (number, entry) in entries.iter().enumerate() {
         if let Some(fault) = entry.fault()
-            && fault.kind.driver == Driver::Injector
+            && fault.kind.driver() == Driver::Injector
         {
             agenda.insert(Due { at_ms: entry.at_ms, step: Step::Begin, number });
         }
@@ -233,7 +233,7 @@ pub fn heal_all(
 }
 
 /// Like [`heal_all`], with the cause of each failure, and without the failures that are excused.
-pub(crate) fn heal(
+pub fn heal(
     target: &dyn FaultTarget,
     events: &EventLog,
     now_ns: &dyn Fn() -> u64,
@@ -256,7 +256,7 @@ pub(crate) fn heal(
     let states = target.states();
     let nodes: Vec<NodeId> = states.keys().copied().collect();
     act(Action::Heal)?;
-    act(Action::impair(all_links(&nodes), Impairment::default(), 0))?;
+    act(Action::Impair { links: all_links(&nodes), impairment: Impairment::default(), seed: 0 })?;
     for (node, state) in states {
         match state {
             NodeState::Paused { .. } => act(Action::Resume { node })?,
@@ -268,4 +268,4 @@ pub(crate) fn heal(
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+pub mod tests;

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::lab::stalls::{Budget, Findings, Staller, Tables};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::faults::stalls;
+use crate::plan::FaultKind;
 use crate::rng::{Stream, derive, generator};
 use crate::run::Run;
 use crate::system::printable;
@@ -66,7 +66,7 @@ impl Run<'_> {
         let nodes = cluster
             .all_nodes()
             .into_iter()
-            .filter(|node| cluster.role_of(*node).kinds().contains(&stalls::KIND));
+            .filter(|node| cluster.role_of(*node).kinds().contains(FaultKind::Stalls));
         let stallers =
             Vec::from_iter(nodes.map(|node| (node, Staller::new(cluster.tracer(node), &tables, budget))));
         let seed = derive(self.spec.settings().seed, Stream::Faults);

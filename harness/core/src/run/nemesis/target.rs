@@ -10,9 +10,6 @@ use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::system::{Moving, NodeView, leaders};
 
-#[doc(hidden)]
-pub use crate::compat::Stage;
-
 /// The cluster operations that the nemesis uses.
 pub trait FaultTarget: Send + Sync {
     /// Performs an action and verifies its effect.
@@ -23,7 +20,6 @@ pub trait FaultTarget: Send + Sync {
 
     /// Like [`FaultTarget::act`], and an error says whether the system or the harness has failed. A target without
     /// processes takes no steps of its own to start a node.
-    #[doc(hidden)]
     fn perform(&self, action: &Action) -> Result<Evidence, ActionError> {
         let cause = match action {
             Action::Start { .. } | Action::StartAll { .. } | Action::StartDamaged { .. } => Cause::Cluster,
@@ -32,7 +28,7 @@ pub trait FaultTarget: Send + Sync {
         self.act(action).map_err(|reason| ActionError { cause, reason })
     }
 
-    /// Carries out an [`Action::Treat`] that overlaps others, changing all impairments from `before` to
+    /// Carries out an [`Action::Impair`] that overlaps others, changing all impairments from `before` to
     /// `after`.
     ///
     /// # Errors
@@ -50,7 +46,6 @@ pub trait FaultTarget: Send + Sync {
     fn states(&self) -> BTreeMap<NodeId, NodeState>;
 
     /// Returns whether a node runs. It may be a spare, which a cluster leaves out of its states.
-    #[doc(hidden)]
     fn is_up(&self, node: NodeId) -> bool {
         matches!(self.states().get(&node), Some(NodeState::Up { .. }))
     }
@@ -94,7 +89,6 @@ pub trait FaultTarget: Send + Sync {
     }
 
     /// Returns the processes, whose events triggers can wait for.
-    #[doc(hidden)]
     fn cluster(&self) -> Option<&Cluster> {
         None
     }

@@ -7,14 +7,14 @@ use anyhow::bail;
 use super::target::FaultTarget;
 use crate::lab::{LabKind, NetChoice, choose, disk};
 use crate::observe::{Hit, Kind, Trap};
-use crate::plan::{Entry, EventTrigger, TypedFault, TypedTrigger};
+use crate::plan::{Entry, EventTrigger, Fault, Trigger};
 use crate::system::leaders;
 
 /// The reason recorded for a fault whose trigger never fired.
-pub(crate) const TRIGGER_NOT_FIRED: &str = "its trigger never fired";
+pub const TRIGGER_NOT_FIRED: &str = "its trigger never fired";
 
 /// The interval at which triggers are polled.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(2);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The interval at which the nodes are probed for a trigger that depends on their roles.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// How far a run may be extended for a count of operations: this many times its length, or by [`OVERTIME_MIN`].
@@ -24,7 +24,7 @@ const OVERTIME_MIN: Duration = Duration::from_secs(30);
 
 /// The state of a trigger, from its fault's start time on.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
+pub struct Watch {
     /// The message count at the start time.
     passed: Option<u64>,
     /// Whether the trigger holds a sync.
@@ -36,23 +36,19 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Returns whether the trigger has fired.
-    pub(crate) fn has_fired(
-        &mut self,
-        start_trigger: Option<&TypedTrigger>,
-        target: &dyn FaultTarget,
-    ) -> bool {
+    pub fn has_fired(&mut self, start_trigger: Option<&Trigger>, target: &dyn FaultTarget) -> bool {
         match start_trigger {
             None => true,
-            Some(TypedTrigger::Event(event)) => self.has_seen(event, target),
-            Some(TypedTrigger::Answered(operations)) => target.answered() >= *operations,
-            Some(TypedTrigger::Leads { node, group }) => {
+            Some(Trigger::Event(event)) => self.has_seen(event, target),
+            Some(Trigger::Answered(operations)) => target.answered() >= *operations,
+            Some(Trigger::Leads { node, group }) => {
                 leaders(&target.views()).get(group).is_some_and(|(_, leader)| leader == node)
             }
-            Some(TypedTrigger::Messages { count, message, link }) => {
+            Some(Trigger::Messages { count, message, link }) => {
                 let now = target.passed(*link, message);
                 now >= *self.passed.get_or_insert(now) + count
             }
-            Some(TypedTrigger::BeforeSync { count, node }) => {
+            Some(Trigger::BeforeSync { count, node }) => {
                 if !std::mem::replace(&mut self.holds, true) {
                     target.hold_sync(*node, Some(*count));
                 }
@@ -84,14 +80,14 @@ impl Watch {
     }
 
     /// Returns the event that fired the trigger, if it waited for one.
-    pub(crate) fn hits(&self) -> Vec<Hit> {
+    pub fn hits(&self) -> Vec<Hit> {
         self.trap.as_ref().map(Trap::hits).unwrap_or_default()
     }
 
     /// Releases a held call once the fault has been injected or missed.
-    pub(crate) fn release(&mut self, trigger: Option<&TypedTrigger>, target: &dyn FaultTarget) {
+    pub fn release(&mut self, trigger: Option<&Trigger>, target: &dyn FaultTarget) {
         self.trap = None;
-        if let Some(TypedTrigger::BeforeSync { node, .. }) = trigger {
+        if let Some(Trigger::BeforeSync { node, .. }) = trigger {
             target.hold_sync(*node, None);
         }
     }
@@ -101,16 +97,11 @@ impl Watch {
 ///
 /// A trigger expires when the run's time is over. The exception is a count of operations, which is how a stored schedule
 /// places its faults: a replay that is slower than the original is extended while it can still reach the count.
-pub(crate) fn has_expired(
-    trigger: Option<&TypedTrigger>,
-    answered: u64,
-    elapsed: Duration,
-    time: Duration,
-) -> bool {
+pub fn has_expired(trigger: Option<&Trigger>, answered: u64, elapsed: Duration, time: Duration) -> bool {
     if elapsed < time {
         return false;
     }
-    let Some(TypedTrigger::Answered(wanted)) = trigger else { return true };
+    let Some(Trigger::Answered(wanted)) = trigger else { return true };
     let limit = time + OVERTIME_MIN.max(time * OVERTIME_FACTOR);
     if elapsed >= limit {
         return true;
@@ -121,7 +112,7 @@ pub(crate) fn has_expired(
 }
 
 /// Counts a fault that an event has triggered.
-pub(crate) fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &TypedFault) {
+pub fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &Fault) {
     if let Some(cluster) = target.cluster() {
         let moment = Hit::moment(hit.pattern.kind, hit.is_starting);
         cluster.hub.struck(&hit.pattern.class(), format!("{moment} {}", fault.label()));
@@ -129,7 +120,7 @@ pub(crate) fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &TypedFaul
 }
 
 /// Refuses an event trigger that a system can never fire on a network backend. Only Maelstrom nodes are routed.
-pub(crate) fn check_triggers(
+pub fn check_triggers(
     entries: &[Entry],
     nodes: u32,
     has_leader_probe: bool,
@@ -168,8 +159,8 @@ mod tests {
 
     #[test]
     fn only_a_count_within_reach_outlasts_the_run() {
-        let count = TypedTrigger::Answered(1_000);
-        let leader = TypedTrigger::Leads { node: NodeId(1), group: 1 };
+        let count = Trigger::Answered(1_000);
+        let leader = Trigger::Leads { node: NodeId(1), group: 1 };
         for (trigger, answered, elapsed_seconds, time_seconds, expected) in [
             (&leader, 900, 2, 3, false),
             (&leader, 900, 3, 3, true),

@@ -9,8 +9,8 @@ use super::roles::{self, Found};
 use super::target::FaultTarget;
 use crate::cluster::NodeState;
 use crate::node_id::NodeId;
-use crate::plan::typed_fault::Aim;
-use crate::plan::{Kind, KindSet, Role, TypedFault, Victims};
+use crate::plan::injectable::Aim;
+use crate::plan::{Fault, FaultKind, KindSet, Role, Victims};
 
 pub(super) struct VictimFinder<'a> {
     pub(super) target: &'a dyn FaultTarget,
@@ -23,7 +23,7 @@ pub(super) struct VictimFinder<'a> {
 
 impl VictimFinder<'_> {
     /// Returns the fault with the nodes that it hits now, or the reason why it has to be skipped.
-    pub(super) fn resolve(&self, fault: &TypedFault) -> Result<TypedFault, String> {
+    pub(super) fn resolve(&self, fault: &Fault) -> Result<Fault, String> {
         let Some(victims) = &fault.victims else { return Ok(fault.clone()) };
 
         // 1. Find the nodes that the victims stand for, among those that take this kind.
@@ -59,7 +59,7 @@ impl VictimFinder<'_> {
     }
 
     /// Returns the nodes whose roles take faults of a kind. The spare may be one.
-    pub(super) fn takers(&self, kind: &Kind) -> BTreeSet<NodeId> {
+    pub(super) fn takers(&self, kind: FaultKind) -> BTreeSet<NodeId> {
         let nodes = self.target.states().into_keys().chain(self.spare);
         nodes.filter(|&node| self.kinds_of(node).can_inject(kind)).collect()
     }
@@ -87,7 +87,7 @@ impl VictimFinder<'_> {
         &self,
         states: &BTreeMap<NodeId, NodeState>,
         wanted: &[NodeId],
-        fault: &TypedFault,
+        fault: &Fault,
     ) -> Result<Vec<NodeId>, String> {
         let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
         let (mut chosen, absent): (Vec<NodeId>, Vec<NodeId>) = wanted.iter().copied().partition(is_up);
@@ -102,7 +102,7 @@ impl VictimFinder<'_> {
                 }
             }
         }
-        let least = if fault.needs_all_victims() { wanted.len() } else { 1 };
+        let least = if fault.stops_nodes() { wanted.len() } else { 1 };
         if chosen.len() < least {
             return Err(format!("only {} of {} victims are up", chosen.len(), wanted.len()));
         }

@@ -7,7 +7,7 @@
 
 mod abilities;
 mod baseline;
-pub(crate) mod known;
+pub mod known;
 mod probes;
 mod stall;
 

@@ -7,7 +7,7 @@ use rand_pcg::Pcg64Mcg;
 use super::{Layer, TestSpec};
 use crate::lab::{Choice, NetChoice};
 use crate::node_id::NodeId;
-use crate::plan::{self, FaultSelection, Options, PlannedFault, Settings};
+use crate::plan::{self, Entry, FaultSelection, Options, Settings};
 use crate::run::transport::{Sockets, Transport};
 use crate::system::{Capabilities, System};
 
@@ -43,12 +43,12 @@ pub trait Adapter: Send + Sync {
         net: NetChoice,
         _wanted: FaultSelection,
         _options: &Options,
-    ) -> plan::Capabilities {
+    ) -> plan::FaultSupport {
         machine_faults(settings, net)
     }
 
     /// Draws the faults of the uniform strategy, if the system has a way of its own.
-    fn draw_faults(&self, _settings: &Settings, _nodes: &[NodeId]) -> Option<Vec<PlannedFault>> {
+    fn draw_faults(&self, _settings: &Settings, _nodes: &[NodeId]) -> Option<Vec<Entry>> {
         None
     }
 
@@ -76,7 +76,7 @@ pub trait Adapter: Send + Sync {
 /// A system that is ready to start, and the way to its nodes.
 pub struct Target {
     pub system: Arc<dyn System>,
-    pub(crate) transport: Box<dyn Transport>,
+    pub transport: Box<dyn Transport>,
 }
 
 impl Target {
@@ -97,7 +97,7 @@ impl Adapter for Arc<dyn System> {
     }
 }
 
-pub(super) fn machine_faults(settings: &Settings, net: NetChoice) -> plan::Capabilities {
+pub(super) fn machine_faults(settings: &Settings, net: NetChoice) -> plan::FaultSupport {
     let machine = crate::run::capabilities(settings.nodes, settings.groups, net);
-    plan::Capabilities { replicas: settings.replicas, ..machine }
+    plan::FaultSupport { replicas: settings.replicas, ..machine }
 }

@@ -215,7 +215,7 @@ pub(super) fn fault_kinds(
         }
     }
     chosen.extend(families.iter().filter(|family| family.is_of_groups()));
-    available.filter(|kind| chosen.contains(&kind.family) || kind.is_background())
+    available.filter(|kind| chosen.contains(&kind.family()) || kind.is_background())
 }
 
 /// Draws a number with a uniform order of magnitude.
@@ -226,7 +226,7 @@ fn log_uniform(range: Range<f64>, rng: &mut Pcg64Mcg) -> u32 {
 
 impl TestSpec {
     /// Describes the conditions in one line, if they were drawn or the run has a mix.
-    pub(crate) fn describe_conditions(&self, faults: &str) -> Option<String> {
+    pub fn describe_conditions(&self, faults: &str) -> Option<String> {
         let TestSpec { settings, options, .. } = self;
         if options.mix.is_none() && !Variation::OF_RUNS.iter().any(|variation| options.varies(*variation)) {
             return None;
@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn most_runs_have_few_kinds_and_some_have_no_crashes() {
-        let available = KindSet::all().filter(|kind| !kind.family.is_of_groups());
+        let available = KindSet::all().filter(|kind| !kind.family().is_of_groups());
         let mut few = 0;
         let mut without_crashes = 0;
         for seed in 0..300 {

@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::lab::NetChoice;
 use crate::lab::clocks::Speed;
 use crate::node_id::NodeId;
-use crate::plan::{self, FaultKind, FaultSelection, Kind, KindSet, Options, Settings, WorkloadKind};
+use crate::plan::{self, FaultKind, FaultSelection, KindSet, Options, Settings, WorkloadKind};
 use crate::rng::{Stream, derive, generator};
 use crate::run::commands::CommandTransport;
 use crate::system::external::{InvalidFile, PRESETS, SetError, SystemSummary, jobs};
@@ -109,7 +109,7 @@ impl FileAdapter {
 
     /// Returns why the system does not get faults of a kind.
     fn refusal(&self, kind: FaultKind, wanted: FaultSelection, options: &Options) -> Option<String> {
-        let declared: KindSet = self.summary.faults.iter().filter_map(|name| Kind::find(name)).collect();
+        let declared: KindSet = self.summary.faults.iter().filter_map(|name| FaultKind::find(name)).collect();
         let is_declared = declared.families().contains(&kind);
         let reason = match kind {
             _ if kind.is_of_groups() => "built-in store only",
@@ -222,10 +222,10 @@ impl Adapter for FileAdapter {
         net: NetChoice,
         wanted: FaultSelection,
         options: &Options,
-    ) -> plan::Capabilities {
+    ) -> plan::FaultSupport {
         let mut allowed = machine_faults(settings, net);
         let refused = |kind| Some((kind, self.refusal(kind, wanted, options)?));
-        allowed.refused.extend(FaultKind::ALL.into_iter().filter_map(refused));
+        allowed.refused.extend(FaultKind::families().filter_map(refused));
         allowed
     }
 

@@ -5,11 +5,12 @@
 
 use anyhow::bail;
 
-use crate::artifacts::require::Limit;
+use crate::artifacts::require::Requirement;
 use crate::lab::{self, LabKind, NetChoice};
-use crate::plan::kind::Driver;
-use crate::plan::{Kind, KindSet};
+use crate::plan::Definition;
+use crate::plan::{FaultKind, KindSet};
 use crate::system::NodeRole;
+use crate::system::faults::Driver;
 use crate::terminal::progress::say;
 
 /// The facts that decide whether a kind can be drawn.
@@ -24,7 +25,7 @@ pub(super) struct KindRules<'a> {
 }
 
 /// Rejects a limit that applies to none of the run's faults, because it would hold vacuously.
-pub fn check_measurable(limits: &[Limit], kinds: KindSet) -> anyhow::Result<()> {
+pub fn check_measurable(limits: &[Requirement], kinds: KindSet) -> anyhow::Result<()> {
     for limit in limits {
         if !limit.applies_to_any(kinds) {
             bail!(
@@ -40,7 +41,7 @@ impl KindRules<'_> {
     pub(super) fn requested(
         &self,
         named: KindSet,
-        limits: &[Limit],
+        limits: &[Requirement],
         first: &[String],
     ) -> anyhow::Result<KindSet> {
         // 1. A kind that `--faults` or `--require` names must be possible.
@@ -56,7 +57,7 @@ impl KindRules<'_> {
 
         // 2. `--first` orders only what the run can have. A night gives the same names to runs with different faults.
         for name in first {
-            let Some(kind) = Kind::find(name) else { continue };
+            let Some(kind) = FaultKind::find(name) else { continue };
             match self.obstacle(kind) {
                 None => requested.insert(kind),
                 // Inside the namespaces, the flags are being read for the second time.
@@ -81,7 +82,7 @@ impl KindRules<'_> {
         let mut kinds = requested;
         for kind in self.allowed.iter() {
             let is_drawn =
-                kind.is_base() || (kind.is_graceful() && self.allowed.needs_graceful(kind.family.base()));
+                kind.is_base() || (kind.is_graceful() && self.allowed.needs_graceful(kind.family()));
             if is_drawn && self.obstacle(kind).is_none() {
                 kinds.insert(kind);
             }
@@ -102,11 +103,11 @@ impl KindRules<'_> {
     }
 
     /// Returns the reason if a plan cannot have a kind.
-    fn obstacle(&self, kind: &Kind) -> Option<String> {
+    fn obstacle(&self, kind: FaultKind) -> Option<String> {
         if !self.allowed.can_inject(kind) {
             return Some("it is not among the run's --faults".to_owned());
         }
-        if kind.driver == Driver::Script && !self.runs_episodes {
+        if kind.driver() == Driver::Script && !self.runs_episodes {
             return Some("only an episode injects it, which needs --strategy aimed".to_owned());
         }
         if self.lacks_network_for(kind) {
@@ -115,16 +116,16 @@ impl KindRules<'_> {
         if !self.roles.iter().any(|role| role.kinds().can_inject(kind)) {
             return Some("no node takes it; see `faults` in the system file".to_owned());
         }
-        if let Some(episode) = &kind.episode
-            && !self.roles.iter().any(|role| kind.can_attack(role))
+        if let Some(episode) = &Definition::of(kind).episode
+            && !self.roles.iter().any(|role| crate::plan::can_attack(kind, role))
         {
             return Some(format!("it needs {}", episode.suitable_role));
         }
         None
     }
 
-    fn lacks_network_for(&self, kind: &Kind) -> bool {
-        if !kind.needs_kernel_network {
+    fn lacks_network_for(&self, kind: FaultKind) -> bool {
+        if !kind.needs_kernel_network() {
             return false;
         }
         // If the backend is unavailable, the run itself reports why.
@@ -132,6 +133,6 @@ impl KindRules<'_> {
     }
 }
 
-fn needs_request(kind: &Kind) -> bool {
+fn needs_request(kind: FaultKind) -> bool {
     !kind.is_base() && !kind.is_background()
 }

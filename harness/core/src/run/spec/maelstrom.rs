@@ -11,7 +11,7 @@ use crate::lab::{Choice, NetChoice};
 use crate::node_id::NodeId;
 use crate::plan::maelstrom::Parameters;
 use crate::plan::{
-    self, FaultKind, FaultSelection, Options, Overrides, PlannedFault, Settings, Strategy, WorkloadKind,
+    self, Entry, FaultKind, FaultSelection, Options, Overrides, Settings, Strategy, WorkloadKind,
 };
 use crate::system::{Capabilities, MaelstromSystem};
 use crate::workload::{maelstrom, registry};
@@ -92,18 +92,18 @@ impl Adapter for MaelstromAdapter {
         _: NetChoice,
         wanted: FaultSelection,
         _: &Options,
-    ) -> plan::Capabilities {
-        let refused = FaultKind::ALL.into_iter().filter_map(|kind| match kind {
+    ) -> plan::FaultSupport {
+        let refused = FaultKind::families().filter_map(|kind| match kind {
             FaultKind::Partition => None,
             FaultKind::Kill | FaultKind::Pause | FaultKind::Packets => {
                 (!wanted.names_family(kind)).then(|| (kind, "only if named in --faults".to_owned()))
             }
             _ => Some((kind, "Maelstrom nodes take only kill, pause, partition and packets".to_owned())),
         });
-        plan::Capabilities { refused: refused.collect(), ..plan::Capabilities::of(settings.nodes, 1) }
+        plan::FaultSupport { refused: refused.collect(), ..plan::FaultSupport::of(settings.nodes, 1) }
     }
 
-    fn draw_faults(&self, settings: &Settings, nodes: &[NodeId]) -> Option<Vec<PlannedFault>> {
+    fn draw_faults(&self, settings: &Settings, nodes: &[NodeId]) -> Option<Vec<Entry>> {
         Some(self.0.draw(settings, nodes))
     }
 

@@ -31,36 +31,34 @@ pub use resolve::{Request, resolve};
 pub use schedule_file::ScheduleFile;
 
 use crate::artifacts::Summary;
-use crate::artifacts::require::Limit;
+use crate::artifacts::require::Requirement;
 use crate::exit::Cause;
 use crate::failure::Failure;
 use crate::lab::disk::Disks;
 use crate::lab::sandbox::host;
 use crate::lab::{Choice, NetChoice};
 use crate::plan::entry::kinds_of;
-use crate::plan::released::to_entries;
-use crate::plan::{Entry, KindSet, LeftOut, Options, Overrides, Plan, PlannedFault, Settings, TypedFault};
-use crate::run::RunConfig;
+use crate::plan::{Entry, Fault, KindSet, LeftOut, Options, Overrides, Plan, Settings};
 use crate::secrets;
 use crate::terminal::progress::Screen;
 
-/// A resolved test. Unlike the released types that it holds, it can gain fields.
+/// A resolved test.
 #[derive(Clone)]
 pub struct TestSpec {
     pub adapter: Arc<dyn Adapter>,
     pub settings: Settings,
     /// The timed faults, or the episodes.
-    pub(crate) entries: Vec<Entry>,
+    pub entries: Vec<Entry>,
     /// Whether they come from a schedule, and not from the seed.
-    pub(crate) is_written: bool,
+    pub is_written: bool,
     /// The faults of the schedule that `--time` has cut off.
-    pub(crate) late_faults: Vec<TypedFault>,
+    pub late_faults: Vec<Fault>,
     /// The kinds that the run may inject. The settings have only their families.
-    pub(crate) kinds: KindSet,
+    pub kinds: KindSet,
     /// Those that it must inject although they are no base kinds, because a flag, a role or a written fault names them.
-    pub(crate) requested: KindSet,
+    pub requested: KindSet,
     /// The kinds that its list leaves out by name. They do not even replace another kind, as a role may ask.
-    pub(crate) excluded: KindSet,
+    pub excluded: KindSet,
     /// The settings that are stored only as `set` lines of the schedule.
     pub options: Options,
     /// Whether the run may exceed its time, to try the fault kinds and roles that it has not reached.
@@ -78,7 +76,7 @@ pub struct TestSpec {
 pub struct Checks {
     pub budget: Budget,
     pub require_ops: Option<usize>,
-    pub require: Vec<Limit>,
+    pub require: Vec<Requirement>,
     pub stop_at_violation: bool,
 }
 
@@ -119,35 +117,19 @@ impl TestSpec {
         adapter: Arc<dyn Adapter>,
         layer: Layer,
         settings: Settings,
-        faults: &[PlannedFault],
+        faults: &[Entry],
         environment: Environment,
     ) -> Result<TestSpec, Failure> {
         Ok(TestSpec {
             node_bin: node_bin(&layer.overrides)?,
             node_args: node_args(layer.overrides.node_args)?,
-            ..TestSpec::of_entries(adapter, settings, to_entries(faults), layer.options, environment)
+            ..TestSpec::of_entries(adapter, settings, faults.to_vec(), layer.options, environment)
         })
     }
 
-    /// Translates the configuration of the public API.
-    pub fn of(adapter: Arc<dyn Adapter>, config: &RunConfig, options: &Options) -> TestSpec {
-        let RunConfig { settings, left_out, store, net, node_bin, node_args, pcap, .. } = config.clone();
-        let RunConfig { budget, require_ops, require, stop_at_violation, .. } = config.clone();
-        let require = require.into_iter().map(Limit::from).collect();
-        let environment = Environment { store, net, pcap };
-        TestSpec {
-            is_written: config.written.is_some(),
-            left_out,
-            node_bin,
-            node_args,
-            checks: Checks { budget, require_ops, require, stop_at_violation },
-            ..TestSpec::of_entries(adapter, settings, config.plan().entries(), options.clone(), environment)
-        }
-    }
-
-    /// Returns the settings and the entries in their stored form.
+    /// Returns the settings and the entries.
     pub fn plan(&self) -> Plan {
-        Plan::of(&self.settings, &self.entries)
+        Plan::of(self.settings.clone(), self.entries.clone())
     }
 
     /// Runs the test in this process.
@@ -167,7 +149,7 @@ impl TestSpec {
     }
 
     /// Returns the file system that the faults and triggers need.
-    pub(crate) fn disks(&self) -> Disks {
+    pub fn disks(&self) -> Disks {
         self.settings.disks_for(&self.entries)
     }
 
@@ -183,7 +165,7 @@ impl TestSpec {
             adapter,
             kinds: options.kinds_of_entries(&settings, &entries),
             requested: kinds_of(&entries).filter(|kind| !kind.is_base()),
-            excluded: options.episode_selection().map(|selection| selection.excluded).unwrap_or_default(),
+            excluded: options.episode_faults.map(|selection| selection.excluded).unwrap_or_default(),
             settings,
             entries,
             is_written: true,

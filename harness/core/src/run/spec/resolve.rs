@@ -17,14 +17,14 @@ use crate::lab::NetChoice;
 use crate::lab::clocks::{Speed, prove_speed};
 use crate::node_id::NodeId;
 use crate::plan::entry::kinds_of;
-use crate::plan::released;
+use crate::plan::injectable::Topology;
 use crate::plan::shared_slots::share_slots;
+use crate::plan::timed_families;
 use crate::plan::timing::{repeated, rescale};
-use crate::plan::typed_fault::Topology;
 use crate::plan::validate::{check_nodes, check_parameters};
 use crate::plan::{
-    Entry, FaultKind, FaultSelection, FaultSet, Kind, KindSet, LeftOut, Options, Settings, Start, Strategy,
-    TypedFault, Variation, Verb, WorkloadKind, has_episodes, swarm,
+    Entry, Fault, FaultKind, FaultSelection, KindSet, LeftOut, Options, Settings, Start, Strategy, Variation,
+    Verb, WorkloadKind, has_episodes, swarm,
 };
 use crate::run::nemesis::{check_triggers, episodes, make_tolerated};
 use crate::terminal::progress::say;
@@ -142,7 +142,7 @@ impl Request {
             return layer;
         }
         let Some(mut rng) = draw::generator_of(&layer, Variation::Setup) else { return layer };
-        let first: KindSet = layer.options.first.iter().filter_map(|name| Kind::find(name)).collect();
+        let first: KindSet = layer.options.first.iter().filter_map(|name| FaultKind::find(name)).collect();
         let mut fallback = None;
         for _ in 0..SETUP_DRAWS_MAX {
             let mut drawn = layer.clone();
@@ -160,9 +160,8 @@ impl Request {
                     self.faults,
                     &completed.options,
                 );
-                if self
-                    .faults
-                    .resolve(&allowed, false)
+                if allowed
+                    .resolve(self.faults, false)
                     .is_ok_and(|available| first.difference(available.kinds).is_empty())
                 {
                     return drawn;
@@ -176,11 +175,11 @@ impl Request {
     /// Returns the families that a draw of fault kinds must keep, because a flag names them or needs them.
     fn required_families(&self, options: &Options) -> Vec<FaultKind> {
         let mut families = self.faults.named.families();
-        families.extend(self.checks.require.iter().filter_map(|limit| Some(limit.kind?.family)));
+        families.extend(self.checks.require.iter().filter_map(|limit| Some(limit.kind?.family())));
         for name in options.first.iter().chain(&options.nemesis) {
             families.extend(episodes::needed_families(name));
-            if let Some(kind) = Kind::find(name) {
-                families.push(kind.family);
+            if let Some(kind) = FaultKind::find(name) {
+                families.push(kind.family());
             }
         }
         families
@@ -201,15 +200,13 @@ impl Request {
 
         // 1. Find the kinds that are wanted and available.
         let wanted = match &written {
-            Some(entries) if has_episodes(entries) => {
-                options.episode_selection().unwrap_or(FaultSet::All.into())
-            }
+            Some(entries) if has_episodes(entries) => options.episode_faults.unwrap_or(FaultSelection::ALL),
             Some(entries) => FaultSelection::exactly(kinds_of(entries)),
             None => self.faults,
         };
         let is_uniform = written.is_none() && !options.runs_episodes();
         let mut available =
-            wanted.resolve(&adapter.allowed_faults(&settings, net, wanted, options), is_uniform)?;
+            adapter.allowed_faults(&settings, net, wanted, options).resolve(wanted, is_uniform)?;
         let nodes = adapter.nodes(&settings)?;
         let system = adapter.capabilities(&settings);
         if let Some(mut rng) = kinds_rng
@@ -290,20 +287,20 @@ impl Request {
     /// Draws the faults of the base kinds for the uniform strategy.
     fn draw_timed(&self, adapter: &dyn Adapter, settings: &mut Settings, nodes: &[NodeId]) -> Vec<Entry> {
         if let Some(faults) = adapter.draw_faults(settings, nodes) {
-            return released::to_entries(&faults);
+            return faults;
         }
         let mut faults;
         if self.faults.start == Start::Swarm {
             faults = swarm(settings);
-            settings.faults = released::kinds(&faults);
+            settings.faults = timed_families(&faults);
         } else {
-            faults = crate::plan::draw(settings).faults;
+            faults = crate::plan::draw(settings).entries;
         }
         let system = adapter.capabilities(settings);
-        for planned in &mut faults {
-            make_tolerated(&mut planned.fault, &system);
+        for fault in faults.iter_mut().filter_map(Entry::fault_mut) {
+            make_tolerated(fault, &system);
         }
-        released::to_entries(&faults)
+        faults
     }
 
     fn draw_episodes(
@@ -317,7 +314,7 @@ impl Request {
         let mut system = adapter.capabilities(settings);
         match self.faults.start {
             Start::All => {}
-            Start::Swarm => settings.faults = released::kinds(&swarm(settings)),
+            Start::Swarm => settings.faults = timed_families(&swarm(settings)),
             // An action is not a fault kind, so a list of kinds does not include it.
             Start::Nothing => system.actions.clear(),
         }
@@ -476,7 +473,7 @@ fn check_stalls(options: &Options, checks: &Checks) -> anyhow::Result<()> {
 }
 
 /// Drops the entries that start after `--time`, and shortens those that end after it. Returns the dropped faults.
-fn truncate(entries: &mut Vec<Entry>, time_ms: u64) -> Vec<TypedFault> {
+fn truncate(entries: &mut Vec<Entry>, time_ms: u64) -> Vec<Fault> {
     let all = entries.len();
     let late = entries.split_off(entries.partition_point(|entry| entry.at_ms < time_ms));
     for entry in entries {

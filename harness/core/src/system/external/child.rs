@@ -18,17 +18,17 @@ use crate::lab::sandbox::command::VARIABLES;
 use crate::system::quote_tail;
 
 /// How long a generator or a model may take to reply, including its start.
-pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A child in its own process group. Dropping it kills the group.
-pub(crate) struct Group {
+pub struct Group {
     child: Child,
     /// Present if it runs faster than real time.
     clocks: Option<Clocks>,
 }
 
 /// A child that reads and prints one JSON value per line. Dropping it kills the child.
-pub(crate) struct LineProcess {
+pub struct LineProcess {
     group: Group,
     /// `None` once it is closed.
     stdin: Option<Timed<ChildStdin>>,
@@ -37,11 +37,7 @@ pub(crate) struct LineProcess {
 
 impl LineProcess {
     /// Starts a child on clocks of this speed. Its stderr goes to `log`, or else to ours.
-    pub(crate) fn start(
-        speed: Speed,
-        command: &mut Command,
-        log: Option<&Output>,
-    ) -> anyhow::Result<LineProcess> {
+    pub fn start(speed: Speed, command: &mut Command, log: Option<&Output>) -> anyhow::Result<LineProcess> {
         let stderr = log.map_or_else(|| Ok(Stdio::inherit()), Output::stdio)?;
         let mut group = Group::spawn_at(speed, command, [Stdio::piped(), Stdio::piped(), stderr])?;
         let deadline = Instant::now();
@@ -51,20 +47,20 @@ impl LineProcess {
     }
 
     /// Stops or continues the child and its descendants.
-    pub(crate) fn set_paused(&self, is_paused: bool) {
+    pub fn set_paused(&self, is_paused: bool) {
         // It may have exited, which the next request shows.
         let _ = killpg(self.group.pid(), if is_paused { Signal::SIGSTOP } else { Signal::SIGCONT });
     }
 
     /// Sends a message that has no reply.
-    pub(crate) fn send(&mut self, message: &impl Display, deadline: Instant) -> io::Result<()> {
+    pub fn send(&mut self, message: &impl Display, deadline: Instant) -> io::Result<()> {
         let stdin = self.stdin.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         stdin.deadline = deadline;
         stdin.write_all(format!("{message}\n").as_bytes())
     }
 
     /// Sends a request and returns the next line of the child's output.
-    pub(crate) fn request_reply(&mut self, request: &impl Display, deadline: Instant) -> io::Result<String> {
+    pub fn request_reply(&mut self, request: &impl Display, deadline: Instant) -> io::Result<String> {
         // If the child has exited, its remaining output says more than the broken pipe.
         let _ = self.send(request, deadline);
         self.stdout.get_mut().deadline = deadline;
@@ -72,7 +68,7 @@ impl LineProcess {
     }
 
     /// Closes the child's input, and returns the next line of its output, if one comes.
-    pub(crate) fn close(&mut self, deadline: Instant) -> Option<String> {
+    pub fn close(&mut self, deadline: Instant) -> Option<String> {
         self.stdin = None;
         self.stdout.get_mut().deadline = deadline;
         read_line(&mut self.stdout).ok()
@@ -80,7 +76,7 @@ impl LineProcess {
 }
 
 impl Group {
-    pub(crate) fn spawn(command: &mut Command) -> anyhow::Result<Group> {
+    pub fn spawn(command: &mut Command) -> anyhow::Result<Group> {
         for name in VARIABLES {
             command.env_remove(name);
         }
@@ -90,7 +86,7 @@ impl Group {
     }
 
     /// Starts a child on clocks of this speed, which agree with those of the nodes.
-    pub(crate) fn spawn_at(speed: Speed, command: &mut Command, stdio: [Stdio; 3]) -> anyhow::Result<Group> {
+    pub fn spawn_at(speed: Speed, command: &mut Command, stdio: [Stdio; 3]) -> anyhow::Result<Group> {
         let clocks = speed.is_fast().then(|| Clocks::new(speed, None)).transpose()?;
         let (mut wrapped, [stdin, stdout, stderr]) = (clocks.as_ref().map(|it| it.wrap(command)), stdio);
         let mut group =
@@ -100,12 +96,12 @@ impl Group {
     }
 
     /// Returns the child's exit status, once it has exited.
-    pub(crate) fn status(&mut self) -> Option<ExitStatus> {
+    pub fn status(&mut self) -> Option<ExitStatus> {
         (self.peek() != Ok(WaitStatus::StillAlive)).then(|| self.finish().ok())?
     }
 
     /// Returns how the child has ended, and leaves the rest of its group running.
-    pub(crate) fn ending(&self) -> Option<WaitStatus> {
+    pub fn ending(&self) -> Option<WaitStatus> {
         self.peek().ok().filter(|status| *status != WaitStatus::StillAlive)
     }
 
@@ -147,7 +143,7 @@ pub(super) fn output(mut command: Command, timeout: Duration) -> anyhow::Result<
 }
 
 /// Runs a command to completion, with its stderr in `log`. An error of `check` ends it early.
-pub(crate) fn wait(
+pub fn wait(
     command: &mut Command,
     log: &Output,
     timeout: Duration,
@@ -170,7 +166,7 @@ pub(super) fn run(command: Command, timeout: Duration) -> anyhow::Result<String>
 }
 
 /// Copies the program, the arguments and the environment of a command.
-pub(crate) fn copy(command: &Command) -> Command {
+pub fn copy(command: &Command) -> Command {
     let mut copy = Command::new(command.get_program());
     copy.args(command.get_args()).envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     copy

@@ -19,7 +19,7 @@ use crate::node_id::NodeId;
 use crate::system::sdk::Outlet;
 
 /// The name of the workload.
-pub(crate) const WORKLOAD: &str = "commands";
+pub const WORKLOAD: &str = "commands";
 /// The starts of the names of commands.
 pub const COMMAND_PREFIXES: [(&str, Kind); 7] = [
     ("first_", Kind::First),
@@ -30,7 +30,7 @@ pub const COMMAND_PREFIXES: [(&str, Kind); 7] = [
     ("finally_", Kind::Finally),
     ("eventually_", Kind::Eventually),
 ];
-pub(crate) const NO_CLIENT: &str =
+pub const NO_CLIENT: &str =
     "commands cannot be sent to a client\nhint: test them with `ordeal run`, or name another --workload";
 const IMAGE_DIR: &str = "/opt/antithesis/test/v1";
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -49,27 +49,27 @@ pub enum Kind {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct TestCommand {
-    pub(crate) name: String,
-    pub(crate) kind: Kind,
+pub struct TestCommand {
+    pub name: String,
+    pub kind: Kind,
     /// The node in whose container it runs, unless it runs on the host.
-    pub(crate) node: Option<NodeId>,
+    pub node: Option<NodeId>,
     path: PathBuf,
 }
 
 /// The commands of each template.
-pub(crate) type Templates = BTreeMap<String, Vec<TestCommand>>;
+pub type Templates = BTreeMap<String, Vec<TestCommand>>;
 
 impl Kind {
-    pub(crate) fn of(name: &str) -> Option<Kind> {
+    pub fn of(name: &str) -> Option<Kind> {
         COMMAND_PREFIXES.into_iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, kind)| kind)
     }
 
-    pub(crate) fn is_driver(self) -> bool {
+    pub fn is_driver(self) -> bool {
         matches!(self, Kind::Parallel | Kind::Serial | Kind::Singleton)
     }
 
-    pub(crate) fn runs_under_faults(self) -> bool {
+    pub fn runs_under_faults(self) -> bool {
         self.is_driver() || self == Kind::Anytime
     }
 }
@@ -86,7 +86,6 @@ impl ExternalSystem {
     }
 
     /// Returns whether the workload with this name is that of the commands.
-    #[doc(hidden)]
     pub fn is_commands(&self, workload: &str) -> bool {
         workload == WORKLOAD
             && !self.file.workload.contains_key(WORKLOAD)
@@ -94,20 +93,17 @@ impl ExternalSystem {
     }
 
     /// Names the workload of the run, on which the roles depend.
-    #[doc(hidden)]
     pub fn select_workload(&self, name: &str) {
         self.runs_commands.store(self.is_commands(name), Ordering::Relaxed);
         self.previous().iter().for_each(|previous| previous.select_workload(name));
     }
 
     /// Returns whether commands are the workload.
-    #[doc(hidden)]
     pub fn runs_commands(&self) -> bool {
         self.runs_commands.load(Ordering::Relaxed)
     }
 
     /// Returns whether the file or a loaded image has any command.
-    #[doc(hidden)]
     pub fn has_commands(&self) -> bool {
         self.has_host_commands() || self.layout.nodes.keys().any(|&node| self.has_commands_in(node))
     }
@@ -121,17 +117,17 @@ impl ExternalSystem {
     }
 
     /// Returns how long a command may take while there are no faults.
-    pub(crate) fn command_timeout(&self) -> Duration {
+    pub fn command_timeout(&self) -> Duration {
         self.file.commands.as_ref().and_then(|it| it.timeout).map_or(TIMEOUT, |timeout| timeout.0)
     }
 
     /// Returns the code with which a command under faults reports a request that has merely failed.
-    pub(crate) fn harmless_exit_code(&self) -> Option<i32> {
+    pub fn harmless_exit_code(&self) -> Option<i32> {
         self.file.commands.as_ref()?.harmless_exit_code
     }
 
     /// Returns the templates from which a run draws one. Each has a command that runs under faults.
-    pub(crate) fn templates(&self) -> anyhow::Result<Templates> {
+    pub fn templates(&self) -> anyhow::Result<Templates> {
         let mut templates = self.all_templates()?;
         let names = Vec::from_iter(templates.keys().cloned()).join(", ");
         templates.retain(|_, commands| can_run(commands));
@@ -144,7 +140,7 @@ impl ExternalSystem {
     }
 
     /// Returns the names of the templates that no run draws, because nothing in them runs under faults.
-    pub(crate) fn idle_templates(&self) -> Vec<String> {
+    pub fn idle_templates(&self) -> Vec<String> {
         let mut templates = self.all_templates().unwrap_or_default();
         templates.retain(|_, commands| !can_run(commands));
         templates.into_keys().collect()
@@ -181,7 +177,7 @@ impl ExternalSystem {
     }
 
     /// Returns the executables beside the commands whose names have no known prefix.
-    pub(crate) fn misnamed(&self, commands: &[TestCommand]) -> BTreeSet<String> {
+    pub fn misnamed(&self, commands: &[TestCommand]) -> BTreeSet<String> {
         let dirs = BTreeSet::from_iter(commands.iter().filter_map(|it| Some((it.node, it.path.parent()?))));
         let files = dirs.into_iter().flat_map(|(node, dir)| {
             let is_executable = move |name: &String| {
@@ -194,21 +190,21 @@ impl ExternalSystem {
     }
 
     /// Returns whether a command can enter the container of a node, which takes a moment after the node's start.
-    pub(crate) fn can_enter(&self, node: NodeId) -> bool {
+    pub fn can_enter(&self, node: NodeId) -> bool {
         let dir =
             self.cluster_dir.get().map(|cluster| self.data_dir(node, cluster).with_file_name("machine"));
         dir.is_some_and(|dir| crate::lab::machine::is_running(&dir))
     }
 
     /// Returns whether a node gets any faults.
-    pub(crate) fn takes_faults(&self, node: NodeId) -> bool {
+    pub fn takes_faults(&self, node: NodeId) -> bool {
         let mut roles =
             self.roles().into_iter().filter(|role| role.name.is_empty() || role.nodes.contains(&node));
         roles.any(|role| role.faults.is_none_or(|kinds| !kinds.is_empty()))
     }
 
     /// Returns the process of a command. On the host it runs in `dir`.
-    pub(crate) fn command_process(
+    pub fn command_process(
         &self,
         command: &TestCommand,
         dir: &Path,

@@ -17,7 +17,7 @@ use super::probe_spec::{AdminSpec, Probe, Steps};
 use super::roles::RoleTable;
 use super::states::StateSpec;
 use crate::lab::disk::DiskModel;
-use crate::system::fault_list::AllowedFaults;
+use crate::system::faults::allowed::AllowedFaults;
 use crate::system::{FatalSignal, Feature};
 
 /// Parameters cannot have the names of these variables. A parameter hides any other variable.

@@ -17,9 +17,9 @@ use crate::lab::machine::Mount;
 use crate::node_id::NodeId;
 
 /// The name of the workload.
-pub(crate) const WORKLOAD: &str = "jobs";
+pub const WORKLOAD: &str = "jobs";
 /// Names a node's file.
-pub(crate) const EFFECTS_VARIABLE: &str = "ORDEAL_EFFECTS";
+pub const EFFECTS_VARIABLE: &str = "ORDEAL_EFFECTS";
 const CONTAINER_FILE: &str = "/.ordeal-effects";
 /// Many queues deliver a job again 30 to 90 s after its worker has died.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -31,7 +31,7 @@ const WAIT_LIMIT_IDLE_TIMEOUTS: u32 = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[expect(clippy::enum_variant_names, reason = "these are the usual names")]
-pub(crate) enum Promise {
+pub enum Promise {
     AtLeastOnce,
     AtMostOnce,
     ExactlyOnce,
@@ -39,12 +39,12 @@ pub(crate) enum Promise {
 
 /// The values of `[jobs]`. Its times are on the nodes' clocks.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct JobSettings {
-    pub(crate) promise: Promise,
+pub struct JobSettings {
+    pub promise: Promise,
     /// The wait ends once no job has finished for this long.
-    pub(crate) idle_timeout: Duration,
+    pub idle_timeout: Duration,
     /// It ends after this time in any case.
-    pub(crate) wait_limit: Duration,
+    pub wait_limit: Duration,
 }
 
 /// The `[jobs]` table, whose values are templates.
@@ -59,11 +59,11 @@ pub(super) struct JobsSpec {
 impl Promise {
     const ALL: [Promise; 3] = [Promise::AtLeastOnce, Promise::AtMostOnce, Promise::ExactlyOnce];
 
-    pub(crate) fn allows_loss(self) -> bool {
+    pub fn allows_loss(self) -> bool {
         self == Promise::AtMostOnce
     }
 
-    pub(crate) fn allows_repeats(self) -> bool {
+    pub fn allows_repeats(self) -> bool {
         self == Promise::AtLeastOnce
     }
 }
@@ -80,11 +80,11 @@ impl fmt::Display for Promise {
 
 impl ExternalSystem {
     /// Returns whether the file lists the built-in workload, and not one of its own with that name.
-    pub(crate) fn takes_jobs(&self) -> bool {
+    pub fn takes_jobs(&self) -> bool {
         self.file.workloads.iter().any(|name| name == WORKLOAD) && !self.file.workload.contains_key(WORKLOAD)
     }
 
-    pub(crate) fn job_settings(&self) -> anyhow::Result<JobSettings> {
+    pub fn job_settings(&self) -> anyhow::Result<JobSettings> {
         ensure!(
             self.file.jobs.is_none() || self.takes_jobs(),
             "the table is for the built-in workload `jobs`\nhint: add \"jobs\" to `workloads`"
@@ -125,7 +125,7 @@ impl ExternalSystem {
 }
 
 /// Returns the file of a node. `cluster` is the directory of the nodes.
-pub(crate) fn effects_file(cluster: &Path, node: NodeId) -> PathBuf {
+pub fn effects_file(cluster: &Path, node: NodeId) -> PathBuf {
     effects_dir(cluster).join(node.to_string())
 }
 

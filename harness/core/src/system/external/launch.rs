@@ -30,23 +30,23 @@ const REAL_TIME_SIGNALS: std::ops::RangeInclusive<i32> = 34..=64;
 
 /// A process of a node, and its surroundings.
 #[derive(Debug)]
-pub(crate) struct NodeProcess {
-    pub(crate) command: Command,
-    pub(crate) machine: Option<Machine>,
-    pub(crate) non_root: bool,
+pub struct NodeProcess {
+    pub command: Command,
+    pub machine: Option<Machine>,
+    pub non_root: bool,
 }
 
 impl NodeProcess {
-    pub(crate) fn launch(&self) -> Launch<'_> {
+    pub fn launch(&self) -> Launch<'_> {
         Launch { non_root: self.non_root, machine: self.machine.as_ref(), ..Launch::default() }
     }
 
     /// Returns a command that runs it in the harness's network.
-    pub(crate) fn wrapped(&self) -> Command {
+    pub fn wrapped(&self) -> Command {
         self.launch().wrap(&self.command)
     }
 
-    pub(crate) fn set_variable(&mut self, name: &str, value: &str) {
+    pub fn set_variable(&mut self, name: &str, value: &str) {
         match self.machine.as_mut().and_then(|machine| machine.container.as_mut()) {
             Some(container) => _ = container.env.insert(name.to_owned(), value.to_owned()),
             None => _ = self.command.env(name, value),
@@ -71,7 +71,6 @@ impl NodeProcess {
 
 impl ExternalSystem {
     /// Fetches and unpacks the images. Only a process outside the sandbox can reach a registry.
-    #[doc(hidden)]
     pub fn load_images(&self) -> anyhow::Result<()> {
         if self.images.get().is_none() {
             // Every start comes through here once, and a warning may explain why an image is not found.
@@ -100,7 +99,7 @@ impl ExternalSystem {
     }
 
     /// Returns the image of a node, once the images are loaded.
-    pub(crate) fn image_of(&self, node: NodeId) -> Option<&Image> {
+    pub fn image_of(&self, node: NodeId) -> Option<&Image> {
         self.images.get()?.get(self.layout.nodes.get(&node)?.image.as_ref()?)
     }
 
@@ -111,7 +110,6 @@ impl ExternalSystem {
     }
 
     /// Describes the build: the version, the ids of the images, and a hash of the files that the nodes' commands name.
-    #[doc(hidden)]
     pub fn build(&self) -> anyhow::Result<String> {
         let mut parts = vec![self.check_installed()?.to_owned()];
         parts.extend(self.file.version.is_some().then(|| self.image_ids()));
@@ -132,7 +130,7 @@ impl ExternalSystem {
     }
 
     /// Returns the data directory of a node or a job. `cluster` is the directory of the nodes.
-    pub(crate) fn data_dir(&self, node: NodeId, cluster: &Path) -> PathBuf {
+    pub fn data_dir(&self, node: NodeId, cluster: &Path) -> PathBuf {
         match self.layout.table(node).is_job {
             true => cluster
                 .join("jobs")
@@ -150,7 +148,7 @@ impl ExternalSystem {
     }
 
     /// Returns the processes of a node, the main one first. `bootstrap` marks a cluster's first start.
-    pub(crate) fn node_processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
+    pub fn node_processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
         let (scope, default) = (self.node_scope(place)?.with("bootstrap", bootstrap), Program::default());
         let programs = self.file_of(place.node).process.iter();
         let programs = programs.chain(self.file_of(place.node).process.is_empty().then_some(&default));
@@ -160,22 +158,18 @@ impl ExternalSystem {
     }
 
     /// Lets the processes that start from now on report their assertions, through files in `dir`.
-    pub(crate) fn collect_assertions(&self, dir: &Path, origin: Instant) -> anyhow::Result<&Arc<Collector>> {
+    pub fn collect_assertions(&self, dir: &Path, origin: Instant) -> anyhow::Result<&Arc<Collector>> {
         let collector = Arc::new(Collector::new(&dir.join("sdk"), origin)?);
         self.previous().iter().for_each(|previous| _ = previous.collector.set(Arc::clone(&collector)));
         Ok(self.collector.get_or_init(|| collector))
     }
 
-    pub(crate) fn collector(&self) -> anyhow::Result<&Arc<Collector>> {
+    pub fn collector(&self) -> anyhow::Result<&Arc<Collector>> {
         self.collector.get().context("no assertions are collected")
     }
 
     /// Like [`Self::node_processes`], for processes that are about to start.
-    pub(crate) fn starting_processes(
-        &self,
-        place: &Place,
-        bootstrap: bool,
-    ) -> anyhow::Result<Vec<NodeProcess>> {
+    pub fn starting_processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
         let mut processes = self.node_processes(place, bootstrap)?;
         for (process, collector) in processes.iter_mut().filter_map(|it| Some((it, self.collector.get()?))) {
             let outlet = collector.open(&place.node.to_string(), self.label(place.node), true)?;
@@ -186,19 +180,19 @@ impl ExternalSystem {
     }
 
     /// Returns the stop signal of each of a node's processes. A container gets SIGTERM, and translates that itself.
-    pub(crate) fn stop_signals(&self, place: &Place) -> anyhow::Result<Vec<Signal>> {
+    pub fn stop_signals(&self, place: &Place) -> anyhow::Result<Vec<Signal>> {
         let (file, scope) = (self.file_of(place.node), self.node_scope(place)?);
         let of =
             |program: &Program| signal(&scope.render(program.stop_signal.as_deref().unwrap_or_default())?);
         file.process.iter().filter(|_| file.image.is_none()).map(of).collect()
     }
 
-    pub(crate) fn stop_grace_period(&self, node: NodeId) -> Option<std::time::Duration> {
+    pub fn stop_grace_period(&self, node: NodeId) -> Option<std::time::Duration> {
         self.file_of(node).stop_grace_period.map(|time| time.0)
     }
 
     /// Returns a process that runs in the main container of a node.
-    pub(crate) fn exec_process(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
+    pub fn exec_process(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
         let place = self.place_of(node)?;
         let main = self.version_of(node).node_processes(&place, false)?.swap_remove(0);
         let mut machine = main.machine.context("the node runs no image")?;
@@ -219,7 +213,7 @@ impl ExternalSystem {
 
     /// Returns why the clocks of a node cannot be changed, if they cannot: it starts its server with `exec`, which they
     /// do not survive on this machine.
-    pub(crate) fn clock_obstacle(&self, node: NodeId) -> Option<String> {
+    pub fn clock_obstacle(&self, node: NodeId) -> Option<String> {
         let script = || {
             let processes = self.node_processes(&sample_place(node), true).ok()?;
             let (program, mut magic) = (Path::new(processes[0].command.get_program()), [0; 2]);

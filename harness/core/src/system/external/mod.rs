@@ -6,30 +6,30 @@
 //! these systems need the kernel network backend.
 
 mod admin;
-pub(crate) mod child;
+pub mod child;
 mod client;
-pub(crate) mod commands;
+pub mod commands;
 mod compose;
 mod dry_run;
 mod engine;
 mod expansion;
 mod file;
 mod inline_files;
-pub(crate) mod jobs;
+pub mod jobs;
 mod launch;
 mod names;
-pub(crate) mod output;
+pub mod output;
 mod probe;
 mod probe_spec;
 mod publish;
 mod reconfigure;
 mod roles;
-pub(crate) mod secrets;
+pub mod secrets;
 mod setup;
 mod setup_report;
 mod socket;
 mod start;
-pub(crate) mod states;
+pub mod states;
 mod status;
 mod template;
 mod upgrade;
@@ -55,10 +55,10 @@ use self::client::process::{ProcessClient, Shared};
 use self::client::{Adapter, Calls, LastSeen, NodeClient};
 pub use self::file::SetError;
 use self::file::SystemFile;
-pub(crate) use self::launch::NodeProcess;
-pub(crate) use self::roles::Condition;
+pub use self::launch::NodeProcess;
+pub use self::roles::Condition;
 use self::roles::Layout;
-pub(crate) use self::start::write_all;
+pub use self::start::write_all;
 use self::status::ProbeClients;
 use self::template::{Hosts, MissingProgram, Scope};
 pub use self::upgrade::UPGRADE_FILE_NAME;
@@ -160,11 +160,11 @@ pub struct SystemSummary {
 }
 
 /// The programs of a `[workload.NAME]` table. It has either a checker or a model.
-pub(crate) struct WorkloadPrograms {
-    pub(crate) generator: Command,
-    pub(crate) checker: Option<Command>,
-    pub(crate) model: Option<ModelKind>,
-    pub(crate) model_program: Option<Command>,
+pub struct WorkloadPrograms {
+    pub generator: Command,
+    pub checker: Option<Command>,
+    pub model: Option<ModelKind>,
+    pub model_program: Option<Command>,
 }
 
 /// The context of every error in a system file.
@@ -210,7 +210,7 @@ impl ExternalSystem {
     }
 
     /// Applies assignments to the file that was loaded as `name`, and checks that its templates render.
-    pub(crate) fn assign(&mut self, name: &str, set: &[String]) -> anyhow::Result<()> {
+    pub fn assign(&mut self, name: &str, set: &[String]) -> anyhow::Result<()> {
         set.iter().try_for_each(|assignment| self.file.set(assignment))?;
         // An assignment may have replaced the parameter that lacked a secret.
         if set.iter().chain([&self.file.stored]).any(|text| require(text).is_err()) {
@@ -223,7 +223,6 @@ impl ExternalSystem {
         error.map_or(Ok(()), |error| Err(error.context(InvalidFile(name.to_owned()))))
     }
 
-    #[doc(hidden)]
     pub fn summary(&self) -> SystemSummary {
         let texts = |table: &BTreeMap<String, Vec<file::Scalar>>| {
             table
@@ -259,13 +258,11 @@ impl ExternalSystem {
     }
 
     /// Returns the text of the system file, into which a compose file has been translated.
-    #[doc(hidden)]
     pub fn stored_text(&self) -> &str {
         &self.file.stored
     }
 
     /// Prints the likely mistakes in a compose file. The sandbox loads the file again, and stays silent.
-    #[doc(hidden)]
     pub fn print_warnings(&self) {
         for warning in self.file.warnings.iter().filter(|_| !lab::is_inside()) {
             // A closed pipe is not an error.
@@ -283,17 +280,17 @@ impl ExternalSystem {
     }
 
     /// Returns the workloads that a built-in client has without emulation, or `None` for any other client.
-    pub(crate) fn native_workloads(&self) -> Option<&'static [&'static str]> {
+    pub fn native_workloads(&self) -> Option<&'static [&'static str]> {
         self.file.client.builtin.and_then(Builtin::workloads)
     }
 
     /// Returns the workloads that the file asks to emulate with its client's key-value calls.
-    pub(crate) fn emulated_workloads(&self) -> &[String] {
+    pub fn emulated_workloads(&self) -> &[String] {
         self.file.client.emulate.as_deref().unwrap_or_default()
     }
 
     /// Returns the programs of the workload with this name, if the file defines it.
-    pub(crate) fn own_workload(&self, name: &str) -> anyhow::Result<Option<WorkloadPrograms>> {
+    pub fn own_workload(&self, name: &str) -> anyhow::Result<Option<WorkloadPrograms>> {
         let Some(spec) = self.file.workload.get(name) else { return Ok(None) };
         let command = |argv| self.scope().command(argv, &spec.env);
         Ok(Some(WorkloadPrograms {
@@ -305,7 +302,6 @@ impl ExternalSystem {
     }
 
     /// Checks that every program exists, and returns the first line of the version command that is no warning.
-    #[doc(hidden)]
     pub fn check_installed(&self) -> anyhow::Result<&str> {
         if let Some(version) = self.version.get() {
             return Ok(version);
@@ -328,7 +324,6 @@ impl ExternalSystem {
     }
 
     /// Returns the file's defaults for flags of `ordeal run`, by flag name.
-    #[doc(hidden)]
     pub fn defaults(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let nodes = self.file.max_nodes.map_or(3, |max| max.min(3)).max(self.file.min_nodes.unwrap_or(1));
         let mut defaults =
@@ -342,7 +337,6 @@ impl ExternalSystem {
 
     /// Checks that `net` selects the kernel backend. Nodes that advertise their addresses would bypass a
     /// proxy.
-    #[doc(hidden)]
     pub fn check_network(&self, net: NetChoice) -> anyhow::Result<()> {
         let choice = lab::choose(net)?;
         let hint = match net {
@@ -360,7 +354,6 @@ impl ExternalSystem {
     }
 
     /// Checks that the system can form a cluster of `nodes` nodes.
-    #[doc(hidden)]
     pub fn check_size(&self, nodes: u32) -> anyhow::Result<()> {
         let (name, max) = (&self.file.name, self.file.max_nodes.unwrap_or(nodes));
         if let Some(size) = self.layout.size().filter(|size| *size != nodes) {
@@ -373,12 +366,11 @@ impl ExternalSystem {
         Ok(())
     }
 
-    pub(crate) fn start_timeout(&self) -> Duration {
+    pub fn start_timeout(&self) -> Duration {
         self.file.start_timeout.map_or(START_TIMEOUT, |timeout| timeout.0)
     }
 
     /// Returns the gauges that the file has a probe for, with the names of their tables.
-    #[doc(hidden)]
     pub fn gauges(&self) -> impl Iterator<Item = (Gauge, &'static str)> {
         let all = [
             (&self.file_of(NodeId(1)).applied, Gauge::Applied, "applied"),
@@ -388,7 +380,7 @@ impl ExternalSystem {
     }
 
     /// Tries a write at each node in turn, and succeeds as soon as one is acknowledged.
-    pub(crate) fn check_serves(&self) -> anyhow::Result<()> {
+    pub fn check_serves(&self) -> anyhow::Result<()> {
         if !self.capabilities().takes_probe_writes {
             return Ok(());
         }
@@ -405,13 +397,11 @@ impl ExternalSystem {
         bail!("{}{}", reasons.join("; "), self.client_log_tail())
     }
 
-    #[doc(hidden)]
     pub fn client_log_tail(&self) -> String {
         self.clients.log_tail()
     }
 
     /// Saves the file with its secrets, for a directory that only its owner can open and that must not depend on any other.
-    #[doc(hidden)]
     pub fn save_private(&self, dir: &Path) -> anyhow::Result<()> {
         let path = dir.join(FILE_NAME);
         fs::write(&path, format!("# {}\n{}", self.name(), self.stored_table()?))
@@ -659,7 +649,7 @@ impl System for ExternalSystem {
         self.file.snapshot_installed.as_deref()
     }
 
-    fn steward(&self) -> Option<&dyn ClusterAdmin> {
+    fn admin(&self) -> Option<&dyn ClusterAdmin> {
         self.file.admin.faults().next().map(|_| self as _)
     }
 
@@ -746,6 +736,6 @@ fn parse_hosts<'a>(addresses: impl IntoIterator<Item = (&'a NodeId, &'a String)>
 }
 
 /// Quotes the start of a reply for an error message.
-pub(crate) fn excerpt(text: &str) -> String {
+pub fn excerpt(text: &str) -> String {
     format!("`{}`", printable(&head(text.trim(), 200)))
 }

@@ -22,7 +22,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// A pipe for any number of processes. It is read for as long as one of them has it open.
 #[derive(Debug)]
-pub(crate) struct Output {
+pub struct Output {
     writer: PipeWriter,
     shared: Arc<Shared>,
 }
@@ -42,23 +42,23 @@ struct Kept {
 
 impl Output {
     /// Keeps only the end.
-    pub(crate) fn new() -> anyhow::Result<Output> {
+    pub fn new() -> anyhow::Result<Output> {
         Output::start(None).context("create a pipe")
     }
 
     /// Also appends to the log at `path`.
-    pub(crate) fn logged_to(path: &Path) -> anyhow::Result<Output> {
+    pub fn logged_to(path: &Path) -> anyhow::Result<Output> {
         let log = RotatingFile::open(path).with_context(|| format!("open {}", path.display()))?;
         Output::start(Some(log)).context("create a pipe")
     }
 
     /// Returns a stdout or stderr for a process.
-    pub(crate) fn stdio(&self) -> io::Result<Stdio> {
+    pub fn stdio(&self) -> io::Result<Stdio> {
         self.writer.try_clone().map(Stdio::from)
     }
 
     /// Returns the end of all that has been written so far.
-    pub(crate) fn end(&self) -> String {
+    pub fn end(&self) -> String {
         self.shared.read();
         String::from_utf8_lossy(self.shared.kept.locked().end.make_contiguous()).into_owned()
     }

@@ -28,7 +28,6 @@ impl TryFrom<String> for Published {
 
 impl ExternalSystem {
     /// Returns the published ports of a node, each after the port that it wants on the host, or zero.
-    #[doc(hidden)]
     pub fn published_ports(&self, node: NodeId) -> Vec<(u16, u16)> {
         self.file_of(node).publish.iter().map(|it| (it.host, it.port.get())).collect()
     }

@@ -21,7 +21,6 @@ const OUTDATED: &str = "outdated-files";
 impl ExternalSystem {
     /// Takes over the stopped cluster in `dir`, which last started as `stored`, and returns warnings. `set` are the user's
     /// assignments. Unless the cluster `is_set_up`, its first start has failed, and they may be the cure.
-    #[doc(hidden)]
     pub fn take_over(
         &self,
         stored: &ExternalSystem,
@@ -78,7 +77,7 @@ impl ExternalSystem {
     }
 
     /// Writes the files that [`take_over`](Self::take_over) has found outdated. The disk must not be mounted.
-    pub(crate) fn renew_files(&self, place: &Place) -> anyhow::Result<()> {
+    pub fn renew_files(&self, place: &Place) -> anyhow::Result<()> {
         let path = place.dir.with_file_name(OUTDATED);
         let names = read_names(&path)?;
         if !names.is_empty() {

@@ -24,7 +24,7 @@ use super::volumes::Volume;
 use crate::lab::net::kernel::{HARNESS, NODE_MAX};
 use crate::node_id::NodeId;
 use crate::system::NodeRole;
-use crate::system::fault_list::{AllowedFaults, Equipment};
+use crate::system::faults::allowed::{AllowedFaults, Equipment};
 
 const NODES_MAX: usize = 15;
 const JOBS_MAX: usize = 32;
@@ -74,7 +74,7 @@ impl RoleTable {
 /// The state of another node or job for which a first start waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Condition {
+pub enum Condition {
     Started,
     Ready,
     Finished,

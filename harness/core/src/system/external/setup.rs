@@ -39,7 +39,7 @@ struct StoredValues {
 impl ExternalSystem {
     /// Runs the `[[setup]]` steps of a new cluster, with the variables of the node at `place`. A step often
     /// waits silently for a node that knows the reason, so an error ends with the result of `node_logs`.
-    pub(crate) fn set_up(
+    pub fn set_up(
         &self,
         place: &Place,
         is_local: bool,
@@ -61,12 +61,12 @@ impl ExternalSystem {
         Ok(())
     }
 
-    pub(crate) fn has_after_start(&self, node: NodeId) -> bool {
+    pub fn has_after_start(&self, node: NodeId) -> bool {
         !self.file_of(node).after_start.is_empty()
     }
 
     /// Runs the `[[after_start]]` steps of a node. A step that fails is repeated, unless `on_failure` breaks.
-    pub(crate) fn run_after_start(
+    pub fn run_after_start(
         &self,
         node: NodeId,
         on_failure: &dyn Fn(anyhow::Error) -> ControlFlow<()>,

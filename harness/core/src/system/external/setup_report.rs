@@ -40,7 +40,7 @@ struct Search<'a> {
 
 impl ExternalSystem {
     /// Returns whether any node looks as if it reports the end of set-up.
-    pub(crate) fn mentions_setup(&self) -> bool {
+    pub fn mentions_setup(&self) -> bool {
         let mut search = Search { system: self, seen: BTreeSet::new(), bytes_left: BYTES_MAX };
         self.layout.samples().any(|(node, _)| {
             let processes = self.node_processes(&sample_place(node), true).unwrap_or_default();

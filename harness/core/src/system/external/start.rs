@@ -20,7 +20,7 @@ use crate::system::Place;
 
 impl ExternalSystem {
     /// Binds the system to a cluster, given any node's place. External clients will log into `dir`.
-    pub(crate) fn attach(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
+    pub fn attach(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
         let (hosts, absolute) = (hosts_of(place)?, std::path::absolute(dir)?);
         if self.has_machines() {
             publish_names(&self.host_lines(&hosts), &dir.join("hosts"))?;
@@ -42,17 +42,17 @@ impl ExternalSystem {
     }
 
     /// Makes client processes and commands run at the speed of the nodes.
-    pub(crate) fn set_speed(&self, speed: Speed) {
+    pub fn set_speed(&self, speed: Speed) {
         self.clients.speed.get_or_init(|| speed);
         self.previous().iter().for_each(|previous| previous.set_speed(speed));
     }
 
-    pub(crate) fn speed(&self) -> Speed {
+    pub fn speed(&self) -> Speed {
         self.clients.speed.get().copied().unwrap_or_default()
     }
 
     /// Returns the place of a node or a job in the attached cluster, as at its first start.
-    pub(crate) fn place_of(&self, node: NodeId) -> anyhow::Result<Place> {
+    pub fn place_of(&self, node: NodeId) -> anyhow::Result<Place> {
         let (hosts, cluster) =
             (self.hosts()?, self.cluster_dir.get().context("the cluster has not started")?);
         let address = |ip: IpAddr| SocketAddr::new(ip, 0).to_string();
@@ -67,12 +67,12 @@ impl ExternalSystem {
     }
 
     /// Returns the numbers of the jobs, which run while a new cluster starts.
-    pub(crate) fn jobs(&self) -> Vec<NodeId> {
+    pub fn jobs(&self) -> Vec<NodeId> {
         self.layout.nodes.keys().copied().filter(|&node| self.layout.table(node).is_job).collect()
     }
 
     /// Returns the name of a node or a job in messages.
-    pub(crate) fn label(&self, node: NodeId) -> String {
+    pub fn label(&self, node: NodeId) -> String {
         match (self.layout.size(), self.layout.nodes.get(&node)) {
             (Some(size), Some(own)) if node.0 > size => format!("the job {}", own.names[0]),
             (Some(_), Some(own)) => format!("{node} ({})", own.names[0]),
@@ -81,7 +81,7 @@ impl ExternalSystem {
     }
 
     /// Returns what the first start of a node or a job waits for.
-    pub(crate) fn prerequisites(&self, node: NodeId) -> Vec<(NodeId, Condition)> {
+    pub fn prerequisites(&self, node: NodeId) -> Vec<(NodeId, Condition)> {
         let (table, own) = (self.layout.table(node), self.layout.nodes.get(&node));
         let before = self.layout.members(&table.role).take_while(|other| *other < node).last();
         let before = before.filter(|_| table.file.start_in_order).map(|other| (other, Condition::Ready));
@@ -89,31 +89,31 @@ impl ExternalSystem {
     }
 
     /// Returns whether a node's init steps wait until it is its turn to start.
-    pub(crate) fn initializes_late(&self, node: NodeId) -> bool {
+    pub fn initializes_late(&self, node: NodeId) -> bool {
         self.file_of(node).start_in_order || !self.prerequisites(node).is_empty()
     }
 
     /// Returns whether an exit is no crash: before the node's start has succeeded, and at any time.
-    pub(crate) fn tolerated_exits(&self, node: NodeId) -> (bool, bool) {
+    pub fn tolerated_exits(&self, node: NodeId) -> (bool, bool) {
         let file = self.file_of(node);
         (file.retries_start || file.may_exit, file.may_exit)
     }
 
     /// Returns whether the success of a node's start decides if its exit is a crash.
-    pub(crate) fn exits_only_at_start(&self, node: NodeId) -> bool {
+    pub fn exits_only_at_start(&self, node: NodeId) -> bool {
         self.tolerated_exits(node) == (true, false)
     }
 
-    pub(crate) fn has_ports(&self, node: NodeId) -> bool {
+    pub fn has_ports(&self, node: NodeId) -> bool {
         !self.file_of(node).ports.is_empty()
     }
 
-    pub(crate) fn ports(&self, node: NodeId) -> BTreeSet<u16> {
+    pub fn ports(&self, node: NodeId) -> BTreeSet<u16> {
         self.file_of(node).ports.values().map(|port| port.get()).collect()
     }
 
     /// Returns the port at which a node gets requests, if only the top level of a file with several roles declares it.
-    pub(crate) fn inherited_client_port(&self, node: NodeId) -> Option<u16> {
+    pub fn inherited_client_port(&self, node: NodeId) -> Option<u16> {
         let table = self.layout.table(node);
         let is_inherited = !table.has_own_ports && self.layout.roles().len() > 1;
         let port = table.file.ports.get("client").filter(|_| is_inherited && !self.runs_commands())?;
@@ -121,17 +121,17 @@ impl ExternalSystem {
     }
 
     /// Returns whether a node has to show anything to be ready.
-    pub(crate) fn has_ready_probe(&self, node: NodeId) -> bool {
+    pub fn has_ready_probe(&self, node: NodeId) -> bool {
         self.ready_probe_of(node).is_some()
     }
 
     /// Returns the files that a service manager removes from the data directory before it starts the server.
-    pub(crate) fn lock_files(&self, node: NodeId) -> &[String] {
+    pub fn lock_files(&self, node: NodeId) -> &[String] {
         &self.file_of(node).lock_files
     }
 
     /// Returns the absolute paths of a node's `log_files`, as the harness sees them.
-    pub(crate) fn log_paths(&self, place: &Place) -> anyhow::Result<Vec<PathBuf>> {
+    pub fn log_paths(&self, place: &Place) -> anyhow::Result<Vec<PathBuf>> {
         let path = |template: &String| {
             let (path, node) = (self.node_scope(place)?.render(template)?, &self.layout.nodes[&place.node]);
             let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
@@ -146,12 +146,12 @@ impl ExternalSystem {
         self.file_of(place.node).log_files.iter().map(path).collect()
     }
 
-    pub(crate) fn has_setup(&self) -> bool {
+    pub fn has_setup(&self) -> bool {
         !self.file.setup.is_empty() || !self.jobs().is_empty()
     }
 
     /// Writes the volumes and the `[files]` of the node at `place` into `dir`.
-    pub(crate) fn write_files(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
+    pub fn write_files(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
         if let Some(cluster) = self.cluster_dir.get().filter(|_| self.image_of(place.node).is_some()) {
             self.fill_volumes(place.node, dir, cluster)?;
         }
@@ -167,7 +167,7 @@ impl ExternalSystem {
     }
 
     /// Runs a new node's `[[init]]` steps.
-    pub(crate) fn initialize(&self, place: &Place) -> anyhow::Result<()> {
+    pub fn initialize(&self, place: &Place) -> anyhow::Result<()> {
         let (scope, table) = (self.node_scope(place)?, self.layout.table(place.node));
         let is_first = self.layout.members(&table.role).next() == Some(place.node) && !place.joins;
         let part = if is_first { Nodes::First } else { Nodes::Others };
@@ -179,7 +179,7 @@ impl ExternalSystem {
     }
 
     /// Returns whether a node accepts connections on any of its ports, if it has any. That needs no quorum.
-    pub(crate) fn is_listening(&self, node: NodeId, ip: IpAddr) -> bool {
+    pub fn is_listening(&self, node: NodeId, ip: IpAddr) -> bool {
         let ports = &self.file_of(node).ports;
         let mut addresses = ports.values().map(|port| SocketAddr::new(ip, port.get()));
         ports.is_empty()
@@ -204,7 +204,7 @@ impl ExternalSystem {
 }
 
 /// Writes files, given by their relative paths and their contents.
-pub(crate) fn write_all(dir: &Path, files: &[(String, String)]) -> anyhow::Result<()> {
+pub fn write_all(dir: &Path, files: &[(String, String)]) -> anyhow::Result<()> {
     for (name, content) in files {
         // A volume may have brought links from its image.
         let path = crate::lab::machine::resolve_within(dir, Path::new(name))?;

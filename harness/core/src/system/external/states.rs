@@ -15,11 +15,11 @@ const STATES_MAX: usize = 32;
 const HINT: &str = "hint: docs/rare-states.md describes this table";
 
 /// A declared state, with the parameters of a run.
-pub(crate) struct RareState {
-    pub(crate) name: String,
-    pub(crate) pattern: Regex,
+pub struct RareState {
+    pub name: String,
+    pub pattern: Regex,
     /// False if the run has drawn a value with which the state is out of reach.
-    pub(crate) is_expected: bool,
+    pub is_expected: bool,
 }
 
 /// An entry of the table. A string stands for `{ log = STRING }`.
@@ -38,7 +38,7 @@ struct Keys {
 
 impl ExternalSystem {
     /// Returns the declared states.
-    pub(crate) fn states(&self) -> anyhow::Result<Vec<RareState>> {
+    pub fn states(&self) -> anyhow::Result<Vec<RareState>> {
         ensure!(self.file.states.len() <= STATES_MAX, "a system has at most {STATES_MAX} states\n{HINT}");
         let mut states = Vec::new();
         for (name, StateSpec(keys)) in &self.file.states {
@@ -81,6 +81,6 @@ impl TryFrom<Value> for StateSpec {
 }
 
 /// Returns whether Ordeal has written a line of a node's log.
-pub(crate) fn is_marker(line: &str) -> bool {
+pub fn is_marker(line: &str) -> bool {
     line.starts_with("--- ") && line.ends_with(" ---")
 }

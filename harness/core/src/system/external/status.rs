@@ -32,7 +32,7 @@ pub(super) struct ProbeClients(Mutex<BTreeMap<ProbeKey, SharedClient>>);
 
 impl ExternalSystem {
     /// Runs the readiness probe once. `output` returns what the node has printed since it started.
-    pub(crate) fn check_ready(&self, node: NodeId, output: impl FnOnce() -> String) -> anyhow::Result<()> {
+    pub fn check_ready(&self, node: NodeId, output: impl FnOnce() -> String) -> anyhow::Result<()> {
         let scope = self.scope_at(node, self.hosts()?);
         let Some(probe) = &self.ready_probe_of(node) else { return Ok(()) };
         if let Some(pattern) = &probe.log {

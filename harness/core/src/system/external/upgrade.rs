@@ -25,7 +25,7 @@ pub(super) struct Upgrade {
 
 impl ExternalSystem {
     /// Makes the nodes start as `from` says: another file, or assignments such as `a=1,b=2` on top of `set`.
-    pub(crate) fn upgrade_from(&mut self, name: &str, set: &[String], from: &Path) -> anyhow::Result<()> {
+    pub fn upgrade_from(&mut self, name: &str, set: &[String], from: &Path) -> anyhow::Result<()> {
         let text = from.to_string_lossy();
         let from = match text.contains('=') && !from.exists() {
             true => ExternalSystem::load(name, &[set, &assignments(&text)].concat())?,
@@ -48,7 +48,7 @@ impl ExternalSystem {
     }
 
     /// Returns the version that a node runs from its next start. One that may not be killed starts on the newer.
-    pub(crate) fn version_of(&self, node: NodeId) -> &ExternalSystem {
+    pub fn version_of(&self, node: NodeId) -> &ExternalSystem {
         let is_replaceable = || {
             self.layout.table(node).is_job || self.file_of(node).faults().names().contains(&"kill".to_owned())
         };
@@ -70,10 +70,7 @@ impl ExternalSystem {
     }
 
     /// Returns, once, the `[files]` in which a node that has been replaced differs from its older version.
-    pub(crate) fn take_changed_files(
-        &self,
-        place: &crate::system::Place,
-    ) -> anyhow::Result<Vec<(String, String)>> {
+    pub fn take_changed_files(&self, place: &crate::system::Place) -> anyhow::Result<Vec<(String, String)>> {
         let Some(upgrade) = self.upgrade.as_ref().filter(|it| it.with_old_files.locked().remove(&place.node))
         else {
             return Ok(Vec::new());

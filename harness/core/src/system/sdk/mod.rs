@@ -11,7 +11,7 @@ mod line;
 mod loss;
 mod opens;
 mod repair;
-pub(crate) mod tail;
+pub mod tail;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -104,14 +104,14 @@ pub struct AssertionFailure {
 
 /// Reads the outlets of one cluster.
 #[derive(Debug)]
-pub(crate) struct Collector {
+pub struct Collector {
     root: PathBuf,
     origin: Instant,
     state: Mutex<State>,
 }
 
 /// The directory to which one start of a process writes.
-pub(crate) struct Outlet {
+pub struct Outlet {
     id: u64,
     /// The directory of all outlets of its node, which a container mounts.
     parent: PathBuf,
@@ -121,9 +121,9 @@ pub(crate) struct Outlet {
 
 /// The nodes' reports about their set-up.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct SetupState {
-    pub(crate) has_sdk: bool,
-    pub(crate) is_complete: bool,
+pub struct SetupState {
+    pub has_sdk: bool,
+    pub is_complete: bool,
 }
 
 #[derive(Debug, Default)]
@@ -194,12 +194,12 @@ impl Assertion {
 
 impl Collector {
     /// Creates a collector that keeps its outlets in `root`, and whose clock began at `origin`.
-    pub(crate) fn new(root: &Path, origin: Instant) -> anyhow::Result<Collector> {
+    pub fn new(root: &Path, origin: Instant) -> anyhow::Result<Collector> {
         Ok(Collector { root: std::path::absolute(root)?, origin, state: Mutex::default() })
     }
 
     /// Creates an outlet in the directory `group`, for the node or command `name`. A closed collector has none.
-    pub(crate) fn open(&self, group: &str, name: String, is_node: bool) -> anyhow::Result<Option<Outlet>> {
+    pub fn open(&self, group: &str, name: String, is_node: bool) -> anyhow::Result<Option<Outlet>> {
         let (mut state, parent) = (self.state.locked(), self.root.join(group));
         if state.is_closed {
             return Ok(None);
@@ -240,7 +240,7 @@ impl Collector {
     }
 
     /// Reads what has been written. Returns the goals that were reached for the first time.
-    pub(crate) fn poll(&self) -> Vec<String> {
+    pub fn poll(&self) -> Vec<String> {
         let mut state = self.state.locked();
         let mut open = std::mem::take(&mut state.open);
         state.polls += 1;
@@ -254,7 +254,7 @@ impl Collector {
     }
 
     /// Reads the rest of an outlet whose process has ended, and removes it.
-    pub(crate) fn release(&self, outlet: &Outlet) {
+    pub fn release(&self, outlet: &Outlet) {
         let mut state = self.state.locked();
         if let Some(mut source) = state.open.remove(&outlet.id) {
             self.read_rest(&mut state, outlet.id, &mut source);
@@ -264,7 +264,7 @@ impl Collector {
     }
 
     /// Reads the rest of all outlets, removes them, and returns the assertions.
-    pub(crate) fn close(&self) -> Assertions {
+    pub fn close(&self) -> Assertions {
         let mut state = self.state.locked();
         state.is_closed = true;
         for (id, mut source) in std::mem::take(&mut state.open) {
@@ -278,12 +278,12 @@ impl Collector {
         Assertions { all, incomplete, first_incomplete, ..state.counts.clone() }
     }
 
-    pub(crate) fn setup(&self) -> SetupState {
+    pub fn setup(&self) -> SetupState {
         self.state.locked().setup
     }
 
     /// Returns whether a command has asked for a time without faults, and that time lasts.
-    pub(crate) fn wants_quiet(&self) -> bool {
+    pub fn wants_quiet(&self) -> bool {
         self.state.locked().quiet_until > Some(Instant::now())
     }
 
@@ -359,12 +359,12 @@ impl Source {
 }
 
 impl Outlet {
-    pub(crate) fn dir(&self) -> PathBuf {
+    pub fn dir(&self) -> PathBuf {
         self.parent.join(self.id.to_string())
     }
 
     /// Returns the variables of a process that sees the outlet's directories where they are.
-    pub(crate) fn variables(&self, can_stop_faults: bool) -> Vec<(&'static str, PathBuf)> {
+    pub fn variables(&self, can_stop_faults: bool) -> Vec<(&'static str, PathBuf)> {
         let file = self.append_only.clone().unwrap_or_else(|| self.dir().join(FILES[1]));
         let mut all = vec![(SDK_FILE_VARIABLE, file), (OUTPUT_DIR_VARIABLE, self.dir())];
         all.extend(can_stop_faults.then(|| (STOP_FAULTS_VARIABLE, self.parent.join(STOP_FAULTS.0))));
@@ -372,7 +372,7 @@ impl Outlet {
     }
 
     /// Returns the outlet as a container sees it, and the mounts that this needs.
-    pub(crate) fn in_container(&self) -> (Outlet, Vec<Mount>) {
+    pub fn in_container(&self) -> (Outlet, Vec<Mount>) {
         let mount = |source: &Path, target: &str| Mount {
             source: Some(source.to_owned()),
             target: target.into(),

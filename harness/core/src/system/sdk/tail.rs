@@ -15,7 +15,7 @@ const ANCHOR_BYTES: usize = 256;
 const FREED_BYTES_STEP: u64 = 1 << 20;
 
 #[derive(Debug, Default)]
-pub(crate) struct Tail {
+pub struct Tail {
     path: PathBuf,
     line_bytes_max: usize,
     offset: u64,
@@ -28,27 +28,27 @@ pub(crate) struct Tail {
 
 impl Tail {
     /// Follows a file that need not exist yet. Lines are cut at `line_bytes_max`.
-    pub(crate) fn new(path: PathBuf, line_bytes_max: usize) -> Tail {
+    pub fn new(path: PathBuf, line_bytes_max: usize) -> Tail {
         Tail { path, line_bytes_max, ..Tail::default() }
     }
 
     /// Returns how much of the file has been read, once it exists.
-    pub(crate) fn length(&self) -> Option<u64> {
+    pub fn length(&self) -> Option<u64> {
         (self.opens > 0).then_some(self.offset)
     }
 
     /// Returns how often the file has been opened from here.
-    pub(crate) fn opens(&self) -> u64 {
+    pub fn opens(&self) -> u64 {
         self.opens
     }
 
     /// Returns whether a writer was seen to erase lines. It may also have erased some that were not read yet.
-    pub(crate) fn was_rewritten(&self) -> bool {
+    pub fn was_rewritten(&self) -> bool {
         self.was_rewritten
     }
 
     /// Passes on the new lines. The last call also passes on one that lacks its end.
-    pub(crate) fn read(&mut self, is_last: bool, line: &mut dyn FnMut(&[u8])) {
+    pub fn read(&mut self, is_last: bool, line: &mut dyn FnMut(&[u8])) {
         let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
         let file = File::options().read(true).write(true).custom_flags(flags.bits()).open(&self.path).ok();
         let length = file.as_ref().and_then(|it| it.metadata().ok()).filter(|it| it.is_file());

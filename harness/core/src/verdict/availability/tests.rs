@@ -76,7 +76,7 @@ impl Builder {
     }
 
     fn measure(self, from_ms: u64, until_ms: u64) -> Unavailability {
-        self.measure_all(&[(from_ms, Some(until_ms))])[0].absence
+        self.measure_all(&[(from_ms, Some(until_ms))])[0].metrics
     }
 }
 
@@ -221,10 +221,10 @@ fn an_instantaneous_fault_is_measured_over_a_second() {
 fn concurrent_faults_are_listed() {
     let faults = [(5_000, Some(7_000)), (7_500, None), (1_000, Some(2_000)), (12_000, Some(13_000))];
     let all = outage(8_000).measure_all(&faults);
-    assert_eq!(all[0].beside, [1], "the one began before the other's effect was over");
-    assert_eq!((all[1].ended_ns, all[1].absence.recover, all[1].absence.normal), (None, None, None));
-    assert_eq!(all[1].beside, [3], "its effect lasts to the end, because it was never undone");
-    assert_eq!(all[2].beside, Vec::<usize>::new());
+    assert_eq!(all[0].concurrent, [1], "the one began before the other's effect was over");
+    assert_eq!((all[1].ended_ns, all[1].metrics.recover, all[1].metrics.normal), (None, None, None));
+    assert_eq!(all[1].concurrent, [3], "its effect lasts to the end, because it was never undone");
+    assert_eq!(all[2].concurrent, Vec::<usize>::new());
     let late = Builder::default().measure_all(&[(20_000, Some(21_000))]);
     assert_eq!(late, [], "no client was running");
 }

@@ -22,7 +22,7 @@ use crate::artifacts::{FaultSpan, RunDir};
 use crate::op::Completion;
 use crate::workload::{Operation, Recording};
 
-pub(crate) const EFFECTS_HINT: &str = "a worker must append the id of each job and a newline, in one write, to the file that ORDEAL_EFFECTS names";
+pub const EFFECTS_HINT: &str = "a worker must append the id of each job and a newline, in one write, to the file that ORDEAL_EFFECTS names";
 
 /// The names of the anomalies, which are also their signatures.
 const STUCK: &str = "stuck queue";
@@ -35,8 +35,8 @@ pub(super) const KINDS: [&str; 4] = [STUCK, LOST, REPEATED, REFUSED];
 const STUCK_JOBS_MIN: usize = 5;
 
 /// The result of the check.
-pub(crate) struct JobsCheck {
-    pub(crate) analysis: Analysis,
+pub struct JobsCheck {
+    pub analysis: Analysis,
     /// The time in which the first violation arose.
     window: Option<Window>,
 }
@@ -64,7 +64,7 @@ struct Finding {
 }
 
 /// Checks the jobs of a run that had the faults in `spans`.
-pub(crate) fn check(dir: &RunDir, history: &Recording, spans: &[FaultSpan]) -> anyhow::Result<JobsCheck> {
+pub fn check(dir: &RunDir, history: &Recording, spans: &[FaultSpan]) -> anyhow::Result<JobsCheck> {
     Ok(judge(&dir.read_jobs()?, &history.operations()?, &dir.read_effects()?, spans))
 }
 

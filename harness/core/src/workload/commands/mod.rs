@@ -19,10 +19,10 @@ use super::{Checker, Context, Generator, Operation, Recording, Setup, Workload};
 use crate::op::{Completion, Op};
 use crate::rng::{Stream, generator};
 use crate::system::ExternalSystem;
-pub(crate) use crate::system::external::commands::WORKLOAD;
+pub use crate::system::external::commands::WORKLOAD;
 use crate::system::external::commands::{Kind, NO_CLIENT, TestCommand};
-pub(crate) use runner::Surroundings;
-pub(crate) use schedule::CommandClients;
+pub use runner::Surroundings;
+pub use schedule::CommandClients;
 
 /// Separates the cause of a command's failure from the summary of its stack trace, or else from its last line.
 const DETAIL: &str = ": ";
@@ -32,13 +32,13 @@ pub(super) struct Commands;
 
 /// The commands of one run: at most one `first_`, and either a singleton or the other drivers.
 #[derive(Debug, Clone)]
-pub(crate) struct Template {
-    pub(crate) name: String,
-    pub(crate) commands: Vec<TestCommand>,
+pub struct Template {
+    pub name: String,
+    pub commands: Vec<TestCommand>,
 }
 
 impl Template {
-    pub(crate) fn draw(system: &ExternalSystem, seed: u64) -> anyhow::Result<Template> {
+    pub fn draw(system: &ExternalSystem, seed: u64) -> anyhow::Result<Template> {
         let (mut rng, templates) = (generator(seed, Stream::Script), Vec::from_iter(system.templates()?));
         let (name, all) = templates.choose(&mut rng).expect("there is a template");
         let mut choose = |is_wanted: fn(Kind) -> bool| {
@@ -131,7 +131,7 @@ impl Checker for Commands {
 
 /// Returns the symptom of a command that has failed. It has the last line in place of the summary of a stack trace,
 /// because configurations name the signatures that earlier releases made of it.
-pub(crate) fn symptom(operation: &Operation) -> Option<String> {
+pub fn symptom(operation: &Operation) -> Option<String> {
     let Completion::Failed(error) = &operation.completion else { return None };
     let mut lines = error.lines();
     let status = lines.next()?.split(DETAIL).next()?;
@@ -140,7 +140,7 @@ pub(crate) fn symptom(operation: &Operation) -> Option<String> {
 }
 
 /// Returns the error of a command on one line: its cause, and then its lines of output.
-pub(crate) fn error_line(error: &str) -> String {
+pub fn error_line(error: &str) -> String {
     const SEPARATOR: &str = " | ";
     let Some((cause, output)) = error.split_once('\n') else { return error.to_owned() };
     let separator = if cause.contains(DETAIL) { SEPARATOR } else { DETAIL };

@@ -42,17 +42,17 @@ const NOTICE_DELAY: Duration = Duration::from_secs(1);
 const SDK_GREETING: &str = "Assertion output will be sent to: ";
 
 /// The commands' access to their cluster.
-pub(crate) struct Surroundings {
-    pub(crate) system: Arc<ExternalSystem>,
-    pub(crate) collector: Arc<Collector>,
+pub struct Surroundings {
+    pub system: Arc<ExternalSystem>,
+    pub collector: Arc<Collector>,
     /// Returns the pid of a node that is running, and whether it is paused.
-    pub(crate) process_of: Box<dyn Fn(NodeId) -> Option<(i32, bool)> + Send + Sync>,
-    pub(crate) is_interrupted: Box<dyn Fn() -> bool + Send + Sync>,
-    pub(crate) log: Box<dyn Fn(&str) + Send + Sync>,
+    pub process_of: Box<dyn Fn(NodeId) -> Option<(i32, bool)> + Send + Sync>,
+    pub is_interrupted: Box<dyn Fn() -> bool + Send + Sync>,
+    pub log: Box<dyn Fn(&str) + Send + Sync>,
     /// The working directory of the commands that run on the host.
-    pub(crate) dir: PathBuf,
-    pub(crate) can_stop_faults: bool,
-    pub(crate) waits: Waits,
+    pub dir: PathBuf,
+    pub can_stop_faults: bool,
+    pub waits: Waits,
 }
 
 pub(super) struct Runner {

@@ -41,7 +41,7 @@ const CONTAINER_START_MAX: Duration = Duration::from_secs(10);
 const PACER: Role = Role::Alone(0);
 
 /// The running commands. Dropping this kills them.
-pub(crate) struct CommandClients {
+pub struct CommandClients {
     shared: Arc<Shared>,
     /// Empty if the `first_` command did not succeed.
     threads: Vec<JoinHandle<anyhow::Result<Lane>>>,
@@ -69,7 +69,7 @@ struct Drivers {
 
 impl CommandClients {
     /// Runs the `first_` command, and then starts the others.
-    pub(crate) fn start(
+    pub fn start(
         part: Part,
         template: Template,
         surroundings: Surroundings,

@@ -41,14 +41,14 @@ const FINAL_BACKOFF: Duration = Duration::from_millis(200);
 type Channel<T> = (mpsc::Sender<T>, mpsc::Receiver<T>);
 
 /// The running clients of a Maelstrom workload.
-pub(crate) struct MaelstromClients {
+pub struct MaelstromClients {
     thread: JoinHandle<anyhow::Result<Driver>>,
     stop: Arc<Latch>,
     observers: Arc<Observers>,
 }
 
 /// The clients between two phases.
-pub(crate) struct Driver {
+pub struct Driver {
     router: Arc<Router>,
     part: Part,
     observers: Arc<Observers>,
@@ -85,7 +85,7 @@ struct Open {
 type Ended = Option<(usize, bool)>;
 
 impl MaelstromClients {
-    pub(crate) fn start(mut part: Part, router: Arc<Router>) -> anyhow::Result<MaelstromClients> {
+    pub fn start(mut part: Part, router: Arc<Router>) -> anyhow::Result<MaelstromClients> {
         let (settings, parameters, nodes) =
             (part.setup.settings.clone(), parameters(&part.setup), router.nodes());
         // The episodes steer and observe these clients like any others that are pinned to a node.

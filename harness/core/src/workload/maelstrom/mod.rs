@@ -10,7 +10,7 @@ mod simple;
 use ordeal_history::models::ModelKind;
 use serde_json::{Value, json};
 
-pub(crate) use driver::MaelstromClients;
+pub use driver::MaelstromClients;
 
 use super::builtin::{Builtin, ConsistencyOptions};
 use super::{Generator, Setup};

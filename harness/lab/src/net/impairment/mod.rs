@@ -14,9 +14,6 @@ use serde::{Deserialize, Serialize};
 pub use journal::{PacketOutcome, PacketRecord, Window};
 pub use text::ParseImpairmentError;
 
-#[doc(hidden)]
-pub use crate::compat::impairment::*;
-
 /// The name of the packet log in a run directory.
 pub const JOURNAL: &str = "packets.log";
 

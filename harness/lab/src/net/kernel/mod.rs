@@ -4,9 +4,7 @@
 //! late heal, TCP resumes at its next retransmission, which may take as long as the partition lasted. After a
 //! prompt heal, `redelivery` makes it resume at once. Impaired links pass through `shaper`.
 
-#[doc(hidden)]
 pub mod backoff;
-#[doc(hidden)]
 pub mod connections;
 pub(crate) mod firewall;
 mod lost_segments;
@@ -19,7 +17,6 @@ mod recorder;
 mod redelivery;
 mod reset;
 mod shaper;
-#[doc(hidden)]
 pub mod sockets;
 pub(crate) mod tool;
 
@@ -60,7 +57,6 @@ const PROBE_PORT: u16 = 7001;
 /// The port for impairment probes, which bypass partitions.
 const METER_PORT: u16 = 7002;
 /// The harness's address on the bridge.
-#[doc(hidden)]
 pub const HARNESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 /// The highest node id. The id is the last byte of the node's address, and 254 is the harness.
 pub const NODE_MAX: u32 = 253;
@@ -303,7 +299,6 @@ fn port_of(node: NodeId) -> String {
 }
 
 /// Returns the node that has this address, if any.
-#[doc(hidden)]
 pub fn node_at(address: Ipv4Addr) -> Option<NodeId> {
     let [a, b, c, number] = address.octets();
     let is_node = [a, b, c] == HARNESS.octets()[..3] && (1..=NODE_MAX).contains(&number.into());
@@ -311,7 +306,6 @@ pub fn node_at(address: Ipv4Addr) -> Option<NodeId> {
 }
 
 /// Brings up the loopback device of this thread's network namespace.
-#[doc(hidden)]
 pub fn start_loopback() -> anyhow::Result<()> {
     ip_batch("link set lo up\n").context("bring up the loopback device")
 }
@@ -389,7 +383,7 @@ impl Lab for KernelLab {
         self.state.locked().heal_evidence.clone()
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
+    fn impair_alike(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
         self.state.locked().queues_all = false;
         self.impair(&same_impairment(links, impairment, seed))
     }
@@ -460,7 +454,7 @@ impl Lab for KernelLab {
         Ok(format!("packets wait in the queue on all {} held links", links.len()))
     }
 
-    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+    fn prove_impairment(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
         check_links(links, |node| self.networks.contains_key(&node))?;
         if impairment.is_none() && self.state.locked().shaper.is_none() {
             return Ok("no packet has been impaired".to_owned());

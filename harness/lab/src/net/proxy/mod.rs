@@ -38,8 +38,6 @@ use self::switch::{Handle, Switch};
 pub use self::traffic::{Count, Direction, Frames, Tally, Traffic};
 use super::impairment::Impairment;
 use super::impairment::stats::ProbeStats;
-#[doc(hidden)]
-pub use crate::compat::proxy::*;
 use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
 use crate::threads::{Lock, concurrently};
@@ -258,7 +256,7 @@ impl Lab for ProxyLab {
         self.query(move |switch| switch.set_cut(links))
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
+    fn impair_alike(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
         self.impair(&same_impairment(links, impairment, seed))
     }
 
@@ -278,7 +276,7 @@ impl Lab for ProxyLab {
         self.query(move |switch| switch.impair(seeded))
     }
 
-    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+    fn prove_impairment(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
         if !self.was_impaired.load(Ordering::Relaxed) {
             return Ok("no stream has been impaired".to_owned());
         }

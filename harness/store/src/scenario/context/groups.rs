@@ -229,7 +229,7 @@ impl Testbed<'_> {
     pub(crate) fn move_controller_leader(&mut self) -> Step {
         let (own, since) = (self.controllers(), Instant::now());
         while !own.contains(&self.leader_of(0)?) {
-            let admin = self.factory.system.steward();
+            let admin = self.factory.system.admin();
             let admin = admin.ok_or_else(|| anyhow::anyhow!("the system cannot transfer leadership"))?;
             let contact =
                 crate::system::Contact { members: self.factory.members.clone(), deadline: SHORT_TIMEOUT };

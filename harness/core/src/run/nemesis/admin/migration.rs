@@ -19,23 +19,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The leader to kill, and the migration stage at which to kill it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct MigrationKill {
-    pub(crate) shard: u32,
-    pub(crate) steps: u32,
-    pub(crate) part: Part,
-    pub(crate) moment: Moment,
+pub struct MigrationKill {
+    pub shard: u32,
+    pub steps: u32,
+    pub part: Part,
+    pub moment: Moment,
 }
 
 type Views = BTreeMap<NodeId, NodeView>;
 
 impl Changes<'_> {
     /// Makes one attempt, reusing a migration that is already in progress.
-    pub(crate) fn kill_during_migration(
+    pub fn kill_during_migration(
         &self,
         kill: MigrationKill,
         change: &mut Change,
     ) -> Result<Evidence, NotVerified> {
-        let moving = self.stage.open_move(kill.shard, kill.steps)?;
+        let moving = self.target.open_move(kill.shard, kill.steps)?;
         let (moment, views) = self.poll_until(&moving, kill.moment);
         let group = match kill.part {
             Part::Source => moving.from,
@@ -46,8 +46,8 @@ impl Changes<'_> {
         let Some(&(_, node)) = leaders(&views).get(&group) else {
             return refuse(format!("no node claims to lead g{group}"));
         };
-        let _guard = self.trouble.turn();
-        let states = self.stage.states();
+        let _guard = self.active_faults.turn();
+        let states = self.target.states();
         let is_up = |state: &NodeState| matches!(state, NodeState::Up { .. });
         if !states.get(&node).is_some_and(is_up) {
             return refuse(format!("{node}, the leader of g{group}, is no longer running"));
@@ -55,9 +55,9 @@ impl Changes<'_> {
         if states.values().filter(|state| is_up(state)).count() < 2 {
             return refuse(format!("{node}, the leader of g{group}, is the last running node"));
         }
-        let proof = self.stage.act(&Action::Kill { node })?;
+        let proof = self.target.act(&Action::Kill { node })?;
         // The node counts as an active fault until it restarts.
-        self.trouble.begins();
+        self.active_faults.begins();
         let Moving { shard, from, to } = moving;
         let (part, description) = (kill.part, moment.description());
         change.name =
@@ -72,7 +72,7 @@ impl Changes<'_> {
         let since = Instant::now();
         let mut begun = false;
         loop {
-            let views = self.stage.views();
+            let views = self.target.views();
             let now = moment(&views, moving, &mut begun);
             if now >= until || since.elapsed() >= POLL_TIME_MAX {
                 return (now, views);

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use super::*;
 use crate::artifacts::{Event, read_events, spans};
-use crate::plan::{PlannedFault, Settings, draw};
+use crate::plan::{Entry, Settings, draw};
 use crate::run::nemesis::schedule::tests::plan_of;
 use crate::system::{GroupView, Moving, NodeView};
 
@@ -85,18 +85,18 @@ impl FaultTarget for FakeCluster {
             Action::Pause { .. }
             | Action::Resume { .. }
             | Action::LosePower { .. }
-            | Action::SpoilDisk { .. }
+            | Action::DiskFault { .. }
             | Action::Damage { .. }
             | Action::StartDamaged { .. }
-            | Action::MendDisk { .. }
+            | Action::ClearDiskFault { .. }
             | Action::StartAll { .. }
             | Action::SetClocks { .. }
-            | Action::RightClocks { .. }
-            | Action::Strain { .. }
-            | Action::Relieve { .. }
+            | Action::ResetClocks { .. }
+            | Action::Limit { .. }
+            | Action::ClearLimit { .. }
             | Action::Cut { .. }
             | Action::Heal
-            | Action::Treat { .. }
+            | Action::Impair { .. }
             | Action::Settle { .. }
             | Action::Leave { .. }
             | Action::Join { .. } => false,
@@ -154,16 +154,8 @@ fn run_after(
     let log = EventLog::create(&path).unwrap();
     let start = Instant::now().checked_sub(time).expect("the machine has been up for a minute");
     let (stop, timeout) = (Latch::new(), Duration::from_secs(1));
-    let changes = Changes {
-        plan,
-        stage: target,
-        events: &log,
-        now_ns: &|| 7,
-        trouble: active_faults,
-        start,
-        calm: timeout,
-        stop: &stop,
-    };
+    let changes =
+        Changes { plan, target, events: &log, now_ns: &|| 7, active_faults, start, timeout, stop: &stop };
     (changes.run(kind), read_events(&path).unwrap())
 }
 
@@ -194,8 +186,8 @@ fn every_change_is_made_and_undone() {
 fn a_change_is_retried_until_it_succeeds() {
     for kind in [FaultKind::Members, FaultKind::Transfer] {
         let (mut plan, target) = (plan(1, 5), FakeCluster::new(5, 1));
-        plan.faults.retain(|planned| planned.fault.kind() == kind);
-        plan.faults.truncate(1);
+        plan.entries.retain(|planned| planned.fault().unwrap().kind == kind);
+        plan.entries.truncate(1);
         let (ended, events) = run(&plan, &target, kind, &ActiveFaults::default());
         assert_eq!((ended.unwrap(), spans(&events).len()), (None, 1), "{kind}");
         assert!(target.has_initial_members(5), "{kind}");
@@ -205,8 +197,8 @@ fn a_change_is_retried_until_it_succeeds() {
 #[test]
 fn a_change_may_be_missed_during_other_faults_and_is_still_undone() {
     let (mut plan, target) = (plan(1, 5), FakeCluster::new(5, 1));
-    plan.faults.retain(|planned| planned.fault.kind() == FaultKind::Members);
-    plan.faults.truncate(2);
+    plan.entries.retain(|planned| planned.fault().unwrap().kind == FaultKind::Members);
+    plan.entries.truncate(2);
     let (ended, events) = run(&plan, &target, FaultKind::Members, &one_active_fault());
     assert_eq!(ended.unwrap(), None);
     assert!(
@@ -219,8 +211,8 @@ fn a_change_may_be_missed_during_other_faults_and_is_still_undone() {
 #[test]
 fn a_change_that_cannot_be_undone_is_left_to_the_end() {
     let (mut plan, target) = (plan(1, 5), FakeCluster::new(5, 100));
-    plan.faults.retain(|planned| planned.fault.kind() == FaultKind::Members);
-    plan.faults.truncate(2);
+    plan.entries.retain(|planned| planned.fault().unwrap().kind == FaultKind::Members);
+    plan.entries.truncate(2);
     let (ended, _) = run(&plan, &target, FaultKind::Members, &one_active_fault());
     assert_eq!(ended.unwrap(), Some(Pending { fault: 0, began: false }));
     assert!(!target.has_initial_members(5), "the joining node is still running");
@@ -262,13 +254,13 @@ fn other_faults_do_not_excuse_missing_every_change() {
     let error = ended.expect_err("six were planned").to_string();
     assert!(error.starts_with("none of 6 transfers: "), "{error}");
     assert!(matches!(events.last(), Some(Event::NotVerified { fault: None, .. })));
-    let two: Vec<PlannedFault> = plan(1, 5)
-        .faults
+    let two: Vec<Entry> = plan(1, 5)
+        .entries
         .into_iter()
-        .filter(|planned| planned.fault.kind() == FaultKind::Transfer)
+        .filter(|planned| planned.fault().unwrap().kind == FaultKind::Transfer)
         .take(2)
         .collect();
-    let few = Plan { faults: two, ..plan(1, 5) };
+    let few = Plan { entries: two, ..plan(1, 5) };
     assert_eq!(
         run(&few, &FakeCluster::new(5, 100), FaultKind::Transfer, &one_active_fault()).0.unwrap(),
         None
@@ -279,7 +271,7 @@ fn other_faults_do_not_excuse_missing_every_change() {
 fn a_migration_waits_for_a_group_to_rejoin() {
     let few = plan_of(1, 6, vec![FaultKind::MoveShards]).settings;
     let mut plan = draw(&Settings { groups: 2, shards: 8, ..few });
-    plan.faults.iter_mut().for_each(|planned| (planned.at_ms, planned.for_ms) = (0, 1));
+    plan.entries.iter_mut().for_each(|planned| (planned.at_ms, planned.for_ms) = (0, 1));
     let target = FakeCluster::new(6, 0);
     *target.unplaceable_attempts.lock().unwrap() = 3;
     let completed =
@@ -288,11 +280,11 @@ fn a_migration_waits_for_a_group_to_rejoin() {
         run_after(Duration::ZERO, &plan, &target, FaultKind::MoveShards, &one_active_fault());
     assert_eq!(
         (ended.unwrap(), completed(&events)),
-        (None, plan.faults.len()),
+        (None, plan.entries.len()),
         "all succeed, the first one late"
     );
     *target.unplaceable_attempts.lock().unwrap() = usize::MAX;
     let (ended, events) = run(&plan, &target, FaultKind::MoveShards, &one_active_fault());
-    assert!(plan.faults.len() >= PLANNED_FOR_ONE_SUCCESS);
+    assert!(plan.entries.len() >= PLANNED_FOR_ONE_SUCCESS);
     assert_eq!((ended.unwrap(), completed(&events)), (None, 0), "missed without an error");
 }

@@ -13,7 +13,7 @@ use super::scheduler::Gain;
 use super::scope::Scope;
 use super::scripts::Nemesis;
 use crate::artifacts::FaultTable;
-use crate::plan::{FaultKind, Kind, PlannedEpisode};
+use crate::plan::{FaultKind, PlannedEpisode};
 use crate::rng::{Stream, generator};
 use crate::run::fault_table::can_hit;
 use crate::system::NodeRole;
@@ -57,7 +57,7 @@ impl<'a> Context<'a> {
         // 2. Collect the roles that can take the episode now.
         let scope = Scope { settings: self.run.spec.settings(), kinds: self.run.spec.kinds, roles };
         let is_measuring = self.failover.needs_measurement() && needs_failover(&planned.name);
-        let is_graceful = cell_kind(episode).is_some_and(Kind::is_graceful);
+        let is_graceful = cell_kind(episode).is_some_and(FaultKind::is_graceful);
         let mut attacks = Vec::new();
         for position in scope.candidates(&planned.name, episode) {
             let attack = self.attack(position, episode, &table);
@@ -122,7 +122,7 @@ impl<'a> Context<'a> {
         if self.run.kinds_on(role).needs_graceful(kind) {
             kind = kind.graceful_form().unwrap_or(kind);
         }
-        if !table.lacks(role, kind.name) {
+        if !table.lacks(role, kind.name()) {
             return Gain::Nothing;
         }
         // Essential: a role's first kill.
@@ -130,7 +130,7 @@ impl<'a> Context<'a> {
             return Gain::Essential;
         }
         // Essential: the run's first fault of a kind. The scheduler itself sees to that for the base kinds.
-        if !kind.is_base() && !table.has(kind.name) {
+        if !kind.is_base() && !table.has(kind.name()) {
             return Gain::Essential;
         }
         Gain::Cell

@@ -9,10 +9,10 @@ use super::scripts::services::DEPLOYS;
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
 use super::scripts::{admin, general, growth, services, storage};
 use super::search::{compose, crash_points, interrupt, walk};
+use crate::plan::Definition;
 use crate::plan::FaultKind::{self, Kill, Members, Packets, Partition, Pause, Power};
-use crate::plan::faults::{KINDS, rollback};
-use crate::plan::kind::Planned;
-use crate::plan::{KILL_POINT, Kind, KindSet};
+use crate::plan::definition::Planned;
+use crate::plan::{KILL_POINT, KindSet};
 use crate::threads::Lock;
 
 static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
@@ -30,7 +30,7 @@ const SEARCHES: &[Episode] = &[
 /// Episodes that a plan has only on request. Few systems promise to survive a rollback, and `kill-point` stands in
 /// for `crash-point` in a run without power losses. `compose` is for written chains, and `grow` for systems that can.
 const OPTIONAL: &[Episode] = &[
-    episode("rollback", 1, 3, &[&[Kill], LINKS], storage::rollback).injecting(&rollback::KIND),
+    episode("rollback", 1, 3, &[&[Kill], LINKS], storage::rollback).injecting(FaultKind::Rollback),
     episode(KILL_POINT, 8, 1, &[&[Kill]], crash_points::crash_point),
     episode(COMPOSE, 3, 1, &[ABSENCES], compose::compose),
     episode(GROW, 1, 3, &[&[Members], &[Kill, Partition]], growth::grow),
@@ -65,10 +65,10 @@ const WITH_ROLES: &[Episode] = &[episode(CUT_ROLES, 6, 2, &[LINKS], services::cu
 /// The episodes that the table of fault kinds declares. Each injects one fault of the kind that it is named after.
 static OF_KINDS: LazyLock<Vec<Episode>> = LazyLock::new(|| {
     let mut episodes = Vec::new();
-    for kind in KINDS {
-        if let Some(declared) = &kind.episode {
+    for &kind in FaultKind::ALL {
+        if let Some(declared) = &Definition::of(kind).episode {
             episodes.push(
-                episode(kind.name, declared.weight, declared.nodes_min, &[], general::single_fault)
+                episode(kind.name(), declared.weight, declared.nodes_min, &[], general::single_fault)
                     .injecting(kind),
             );
         }
@@ -151,9 +151,9 @@ pub(super) fn main_kind(episode: &dyn Nemesis) -> Option<FaultKind> {
 }
 
 /// Returns the kind whose cell an episode fills in the table of roles against fault kinds.
-pub(super) fn cell_kind(episode: &dyn Nemesis) -> Option<&'static Kind> {
+pub(super) fn cell_kind(episode: &dyn Nemesis) -> Option<FaultKind> {
     match main_kind(episode) {
-        Some(family) => Some(family.base()),
+        Some(family) => Some(family),
         None => find_built_in(episode.name())?.own_kind,
     }
 }
@@ -185,7 +185,8 @@ fn find_built_in(name: &str) -> Option<&'static Episode> {
 fn of_kinds(ways: &[Planned]) -> Vec<&'static Episode> {
     let mut episodes = Vec::new();
     for episode in OF_KINDS.iter() {
-        if let Some(Kind { episode: Some(declared), .. }) = episode.own_kind
+        if let Some(kind) = episode.own_kind
+            && let Some(declared) = &Definition::of(kind).episode
             && ways.contains(&declared.planned)
         {
             episodes.push(episode);

@@ -37,10 +37,10 @@ pub(in crate::run) use context::filler::SHORT_LAG_MAX;
 pub(super) use context::names::STEADY;
 use context::names::{LAGGING_FOLLOWER, WALK};
 pub use context::{Context, FaultId, Halt, Step};
-pub(crate) use order::Planner;
+pub use order::Planner;
 pub use order::{can_come_first, time_for_roles};
 use scheduler::{Gain, Progress, Scheduler, Turn};
-pub(crate) use scope::validate;
+pub use scope::validate;
 pub use scripts::Nemesis;
 
 /// An episode of the plan, with its script from the catalogue.

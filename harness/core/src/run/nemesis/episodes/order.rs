@@ -17,9 +17,8 @@ use super::catalogue::{self, cell_kind, find, main_kind};
 use super::context::names::{GROW, LONG_OUTAGE, WALK, strikes_calls};
 use super::scope::{Scope, action_episodes};
 use crate::cluster::roles_of;
-use crate::plan::faults::{kill, partition};
 use crate::plan::{
-    Entry, FaultKind, Item, KILL_POINT, Kind, KindSet, Options, PlannedEpisode, Sequence, Settings, Variation,
+    Entry, FaultKind, Item, KILL_POINT, KindSet, Options, PlannedEpisode, Sequence, Settings, Variation,
 };
 use crate::rng::{Stream, generator};
 use crate::system::{Capabilities, NodeRole};
@@ -43,16 +42,16 @@ const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
 const FURTHER_ROLE_TIME: Duration = Duration::from_secs(10);
 
 /// Everything that a plan of episodes depends on.
-pub(crate) struct Planner<'a> {
-    pub(crate) settings: &'a Settings,
-    pub(crate) options: &'a Options,
-    pub(crate) system: &'a Capabilities,
+pub struct Planner<'a> {
+    pub settings: &'a Settings,
+    pub options: &'a Options,
+    pub system: &'a Capabilities,
     /// The kinds that the run allows.
-    pub(crate) kinds: KindSet,
+    pub kinds: KindSet,
     /// The kinds whose own episodes it must have, because they were named.
-    pub(crate) requested: KindSet,
+    pub requested: KindSet,
     /// Whether `kill-point` stands in for `crash-point`.
-    pub(crate) has_kill_points: bool,
+    pub has_kill_points: bool,
 }
 
 /// A round whose start is being put in order.
@@ -78,7 +77,7 @@ pub(super) fn is_replicated(roles: &[NodeRole]) -> bool {
 
 /// Returns whether `--first` accepts a name.
 pub fn can_come_first(name: &str) -> bool {
-    find(name).is_some() || Kind::find(name).is_some()
+    find(name).is_some() || FaultKind::find(name).is_some()
 }
 
 /// Returns the names of the episodes and kinds whose first turn a run must not skip.
@@ -92,7 +91,7 @@ pub(super) fn priorities(options: &Options, roles: usize) -> Vec<&str> {
 
 impl Planner<'_> {
     /// Draws the plan. The order of the draws is part of what a seed means.
-    pub(crate) fn draw(&self) -> Vec<Entry> {
+    pub fn draw(&self) -> Vec<Entry> {
         let Planner { settings, options, system, kinds, .. } = *self;
         let mut rng = generator(settings.seed, Stream::Episodes);
         let roles = roles_of(system, &settings.node_ids());
@@ -119,7 +118,7 @@ impl Planner<'_> {
         let mut plan = Vec::new();
         let is_focused = options.varies(Variation::Episodes) && !options.auto_time;
         if is_focused {
-            let kills = column(&round, &kill::KIND, &scope);
+            let kills = column(&round, FaultKind::Kill, &scope);
             round.shuffle(&mut rng);
             let mut candidates = round.clone();
             if options.nemesis.is_empty() {
@@ -191,7 +190,7 @@ impl Planner<'_> {
         {
             names.push(GROW.to_owned());
         }
-        if self.has_kill_points && self.kinds.contains(&kill::KIND) {
+        if self.has_kill_points && self.kinds.contains(FaultKind::Kill) {
             names.push(KILL_POINT.to_owned());
         }
         for kind in self.requested.iter() {
@@ -203,7 +202,7 @@ impl Planner<'_> {
         for name in &self.options.first {
             if let Some(episode) = find(name)
                 && episode.name() == name
-                && Kind::find(name).is_none()
+                && FaultKind::find(name).is_none()
                 && !names.contains(name)
                 && !scope.candidates(name, episode).is_empty()
             {
@@ -216,7 +215,7 @@ impl Planner<'_> {
     /// Returns the names of `--first`, and then those of the requested kinds that have no early turn anyway.
     fn first_names(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.options.first.iter().map(String::as_str).collect();
-        names.extend(self.requested.filter(|kind| !kind.is_standard()).names());
+        names.extend(self.requested.filter(|kind| !crate::plan::is_standard(kind)).names());
         names
     }
 }
@@ -246,7 +245,7 @@ fn open(
     rng: &mut Pcg64Mcg,
 ) -> Range<usize> {
     let mut opening = Opening { round, placed: 0 };
-    let mut families = FaultKind::ALL.to_vec();
+    let mut families = FaultKind::families().collect::<Vec<_>>();
     families.shuffle(rng);
 
     // 1. The measurement of the failover time. A crash needs no timing, so it sometimes comes before that.
@@ -271,10 +270,10 @@ fn open(
     let start = opening.placed;
     for family in families {
         for kind in KindSet::all().iter() {
-            if kind.family != family || !kind.is_standard() {
+            if kind.family() != family || !crate::plan::is_standard(kind) {
                 continue;
             }
-            if kind == FaultKind::Power.base() && opening.place(strikes_calls) {
+            if kind == FaultKind::Power && opening.place(strikes_calls) {
                 continue;
             }
             opening.place(|name| find(name).and_then(cell_kind) == Some(kind));
@@ -292,15 +291,15 @@ fn open(
 /// Replaces a range of a round, which has one episode for each kind, by one episode for each role and kind.
 fn with_cells<'a>(round: &[&'a str], one_of_each: Range<usize>, scope: &Scope<'_>) -> Vec<&'a str> {
     // 1. Each role is killed.
-    let mut cells = column(round, &kill::KIND, scope);
+    let mut cells = column(round, FaultKind::Kill, scope);
 
     // 2. Order the other kinds: graceful shutdowns, partitions, and the rest as in the round.
-    let mut kinds = Vec::from_iter(kill::KIND.graceful_form());
-    kinds.push(&partition::KIND);
+    let mut kinds = Vec::from_iter(FaultKind::Kill.graceful_form());
+    kinds.push(FaultKind::Partition);
     for name in round {
         if let Some(kind) = find(name).and_then(cell_kind)
-            && kind.is_standard()
-            && kind != &kill::KIND
+            && crate::plan::is_standard(kind)
+            && kind != FaultKind::Kill
             && !kinds.contains(&kind)
         {
             kinds.push(kind);
@@ -308,7 +307,7 @@ fn with_cells<'a>(round: &[&'a str], one_of_each: Range<usize>, scope: &Scope<'_
     }
 
     // 3. Each of them comes once, then each a second time, and so on.
-    let columns: Vec<Vec<&str>> = kinds.iter().map(|kind| column(round, kind, scope)).collect();
+    let columns: Vec<Vec<&str>> = kinds.iter().map(|&kind| column(round, kind, scope)).collect();
     for turn in 0..scope.roles.len() {
         for column in &columns {
             if let Some(name) = column.get(turn) {
@@ -329,7 +328,7 @@ fn with_cells<'a>(round: &[&'a str], one_of_each: Range<usize>, scope: &Scope<'_
 }
 
 /// Returns, for each role that can have a kind, the first episode of a round that injects it there.
-fn column<'a>(round: &[&'a str], kind: &Kind, scope: &Scope<'_>) -> Vec<&'a str> {
+fn column<'a>(round: &[&'a str], kind: FaultKind, scope: &Scope<'_>) -> Vec<&'a str> {
     let mut column = Vec::new();
     for role in 0..scope.roles.len() {
         for &name in round {
@@ -371,7 +370,7 @@ fn first_among<'a>(round: &[&'a str], names: &[&str]) -> Option<&'a str> {
 
 /// Returns whether `wanted` is the name of an episode, or that of its base kind. Any other kind's episode has its name.
 pub(super) fn is_named(episode: &str, wanted: &str) -> bool {
-    episode == wanted || find(episode).and_then(main_kind).is_some_and(|family| family.base().name == wanted)
+    episode == wanted || find(episode).and_then(main_kind).is_some_and(|family| family.name() == wanted)
 }
 
 /// Adds a turn of each episode to a plan, with a seed of its own.
@@ -387,8 +386,7 @@ fn append(plan: &mut Vec<Entry>, names: &[&str], rng: &mut Pcg64Mcg) {
 mod tests {
     use super::*;
     use crate::node_id::NodeId;
-    use crate::plan::released::{to_entries, to_planned};
-    use crate::plan::{Overrides, PlannedFault, Script};
+    use crate::plan::{Entry, Overrides, Script};
 
     fn draw(
         settings: &Settings,
@@ -400,21 +398,21 @@ mod tests {
         Planner { settings, options, system, kinds, requested: KindSet::default(), has_kill_points }.draw()
     }
 
-    fn validate(faults: &[PlannedFault], settings: &Settings, system: &Capabilities) -> anyhow::Result<()> {
+    fn validate(faults: &[Entry], settings: &Settings, system: &Capabilities) -> anyhow::Result<()> {
         let kinds = KindSet::bases_of(&settings.faults).with_included();
-        super::super::validate(&to_entries(faults), settings, kinds, system)
+        super::super::validate(faults, settings, kinds, system)
     }
 
     fn cell_kind(episode: &dyn super::super::Nemesis) -> Option<&'static str> {
-        Some(super::cell_kind(episode)?.name)
+        Some(super::cell_kind(episode)?.name())
     }
 
     #[test]
     fn every_fault_kind_alone_has_a_plan_that_survives_printing() {
-        for kind in FaultKind::ALL {
+        for kind in FaultKind::families() {
             let settings = Overrides::default().settings(1, vec![kind]);
             let script = Script {
-                faults: to_planned(&draw(&settings, &Options::default(), &Capabilities::default(), true)),
+                faults: draw(&settings, &Options::default(), &Capabilities::default(), true),
                 ..Script::default()
             };
             assert!(!script.faults.is_empty(), "{kind}");
@@ -428,7 +426,7 @@ mod tests {
         let (options, mut firsts) =
             (Options { first: vec!["swap-quorum".to_owned()], ..Options::default() }, Vec::new());
         for seed in 0..50 {
-            let mut settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
+            let mut settings = Overrides::default().settings(seed, FaultKind::families().collect::<Vec<_>>());
             settings.seed = seed;
             let names = Vec::from_iter(
                 draw(&settings, &options, &Capabilities::default(), false)
@@ -440,10 +438,10 @@ mod tests {
             for basic in [CRASH, "partition", "restart-all"] {
                 assert!(names[..5].iter().any(|name| name == basic), "{names:?}");
             }
-            let opening = &names[..FaultKind::ALL.len() + 4];
+            let opening = &names[..FaultKind::families().count() + 4];
             assert!(opening.iter().any(|name| cell_kind(find(name).unwrap()) == Some("stop")), "{names:?}");
             let kinds = Vec::from_iter(opening.iter().filter_map(|it| main_kind(find(it)?)));
-            assert!(FaultKind::ALL.iter().all(|kind| kinds.contains(kind)), "{names:?}");
+            assert!(FaultKind::families().all(|kind| kinds.contains(&kind)), "{names:?}");
             firsts.push(names[0].clone());
         }
         assert_eq!(std::collections::BTreeSet::from_iter(firsts).len(), 3);
@@ -452,7 +450,7 @@ mod tests {
     #[test]
     fn a_focused_plan_has_a_redundant_episode_only_on_request() {
         let has_one = |seed, options: &Options| {
-            let settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
+            let settings = Overrides::default().settings(seed, FaultKind::families().collect::<Vec<_>>());
             let plan = draw(&settings, options, &Capabilities::default(), false);
             plan.iter().any(|entry| NOT_DRAWN.contains(&entry.episode().unwrap().name.as_str()))
         };
@@ -498,7 +496,7 @@ mod tests {
             Options { vary: vec![Variation::All], first: vec!["figure-8".to_owned()], ..Options::default() };
         let mut sets = std::collections::BTreeSet::new();
         for seed in 0..20 {
-            let settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
+            let settings = Overrides::default().settings(seed, FaultKind::families().collect::<Vec<_>>());
             let plan = draw(&settings, &options, &Capabilities::default(), false);
             let names = Vec::from_iter(plan.iter().map(|planned| planned.episode().unwrap().name.clone()));
             assert!(MEASURING.contains(&&*names[0]) && names[1] == "figure-8", "{names:?}");

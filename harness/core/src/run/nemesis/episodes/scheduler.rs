@@ -192,7 +192,7 @@ mod tests {
     fn turns_within(plan: &str, seconds: [u64; 2], is_auto: bool) -> Vec<(&str, u32)> {
         let [time, limit] = seconds.map(Duration::from_secs);
         let words = Vec::from_iter(plan.split_whitespace().map(|word| word.split_at(word.len() - 1)));
-        let kind = |name: &str| FaultKind::ALL.into_iter().find(|kind| kind.to_string() == name);
+        let kind = |name: &str| FaultKind::families().find(|kind| kind.to_string() == name);
         let entries = words.iter().map(|&(name, _)| Entry {
             name,
             has_priority: name == "first",

@@ -9,8 +9,9 @@ use super::context::roles::{script_settings, settings_of};
 use super::scripts::{Nemesis, fits};
 use super::search::sequence::check_sequence;
 use crate::cluster::roles_of;
-use crate::plan::kind::KindEpisode;
-use crate::plan::{Entry, Kind, KindSet, PlannedEpisode, Settings, has_episodes};
+use crate::plan::Definition;
+use crate::plan::definition::KindEpisode;
+use crate::plan::{Entry, FaultKind, KindSet, PlannedEpisode, Settings, has_episodes};
 use crate::system::{Capabilities, NodeRole};
 
 /// The settings, the fault kinds and the roles of a run.
@@ -21,7 +22,7 @@ pub(super) struct Scope<'a> {
 }
 
 /// Checks that the episodes of a plan exist and can run.
-pub(crate) fn validate(
+pub fn validate(
     entries: &[Entry],
     settings: &Settings,
     kinds: KindSet,
@@ -119,7 +120,7 @@ impl Scope<'_> {
 
     /// To ask for the episode of an opt-in kind is to ask for that kind.
     fn has_further_needs(&self, episode: &dyn Nemesis) -> bool {
-        further_needs(episode).difference(self.kinds).iter().all(Kind::is_opt_in)
+        further_needs(episode).difference(self.kinds).iter().all(FaultKind::is_opt_in)
     }
 
     fn check(&self, planned: &PlannedEpisode, episode: &dyn Nemesis) -> anyhow::Result<()> {
@@ -152,7 +153,7 @@ impl Scope<'_> {
 }
 
 fn declared_by_kind(name: &str) -> Option<&'static KindEpisode> {
-    Kind::find(name)?.episode.as_ref()
+    Definition::of(FaultKind::find(name)?).episode.as_ref()
 }
 
 /// Lists the kinds that an episode needs: `kill, packets or partition`.

@@ -64,7 +64,7 @@ fn replace(cx: &mut Context<'_>, node: NodeId) -> Step {
     let down = if cx.allows(FaultKind::Power) {
         cx.crash(&[node])?
     } else {
-        cx.inject(&Fault::Kill { victims: Victims::Nodes(vec![node]) })?
+        cx.inject(&Fault::kill(Victims::Nodes(vec![node])))?
     };
     cx.serve(50)?;
     system.upgrade(node);

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::faults::{packets, partition};
-use crate::plan::{TypedFault, Victims, Ways};
+use crate::plan::{Fault, Victims, Ways};
 
 /// The links from each sender to each receiver.
 #[derive(PartialEq)]
@@ -15,7 +14,7 @@ struct Direction {
 }
 
 /// Returns the cuts of these links. Two opposite directions become one cut.
-pub(super) fn as_cuts(links: &BTreeSet<Link>) -> Vec<TypedFault> {
+pub(super) fn as_cuts(links: &BTreeSet<Link>) -> Vec<Fault> {
     let directions = directions(links);
     let mut cuts = Vec::new();
     for Direction { senders, receivers } in &directions {
@@ -25,15 +24,15 @@ pub(super) fn as_cuts(links: &BTreeSet<Link>) -> Vec<TypedFault> {
             continue;
         }
         let ways = if is_mutual { Ways::Both } else { Ways::Out };
-        cuts.push(partition::between(Victims::Nodes(senders.clone()), ways, receivers.clone()));
+        cuts.push(Fault::cut(Victims::Nodes(senders.clone()), ways, receivers.clone()));
     }
     cuts
 }
 
-pub(super) fn as_packet_faults(links: &BTreeSet<Link>, impairment: Impairment, seed: u64) -> Vec<TypedFault> {
+pub(super) fn as_packet_faults(links: &BTreeSet<Link>, impairment: Impairment, seed: u64) -> Vec<Fault> {
     let mut faults = Vec::new();
     for Direction { senders, receivers } in directions(links) {
-        faults.push(packets::between(Victims::Nodes(senders), receivers, impairment, seed));
+        faults.push(Fault::packets_to(Victims::Nodes(senders), receivers, impairment, seed));
     }
     faults
 }

@@ -23,14 +23,12 @@ use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::{Action, Cluster, Evidence, NodeState};
 use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::faults::{kill, packets, partition};
-use crate::plan::kind::{Driver, Effect, Overlap};
-use crate::plan::released::to_planned;
-use crate::plan::typed_fault::{Aim, Topology};
+use crate::plan::faults::{packets, partition};
+use crate::plan::injectable::{Aim, Topology};
 use crate::plan::{
-    Cut, Fault, ImpairedLinks, Injection, Kind, MembersChange, NodeNames, PlannedFault, Role, TypedFault,
-    Victims,
+    AdminChange, Cut, Entry, Fault, FaultKind, ImpairedLinks, Injection, NodeNames, Role, Victims,
 };
+use crate::system::faults::{Driver, Effect, Overlap};
 use crate::system::leaders;
 pub use record::CALM_MS;
 use record::Record;
@@ -81,7 +79,7 @@ impl<'a> ManualFaults<'a> {
     pub fn nodes(&mut self, text: &str) -> anyhow::Result<Vec<NodeId>> {
         match words::read_victims(text, &self.names)? {
             Victims::Role { role: Role::All, .. } => Ok(self.cluster.nodes().to_vec()),
-            victims => Ok(self.resolve(&kill::of(victims))?.nodes().to_vec()),
+            victims => Ok(self.resolve(&Fault::kill(victims))?.nodes().to_vec()),
         }
     }
 
@@ -89,7 +87,7 @@ impl<'a> ManualFaults<'a> {
     pub fn inject(&mut self, given: &ManualFault) -> anyhow::Result<()> {
         let fault = self.resolve(&given.fault)?;
         self.check(&fault)?;
-        if fault.kind.driver == Driver::Admin {
+        if fault.kind.driver() == Driver::Admin {
             self.change(&fault, given.for_ms)?;
         } else {
             for part in split_by_node(fault) {
@@ -105,7 +103,7 @@ impl<'a> ManualFaults<'a> {
     /// Cuts exactly these links. The earlier partitions end afterwards, so that no link heals between the two.
     pub fn partition(&mut self, label: &str, links: BTreeSet<Link>) -> anyhow::Result<()> {
         ensure!(!links.is_empty(), "{label}: there is no such link");
-        let earlier = self.active_of_kind(&partition::KIND);
+        let earlier = self.active_of_kind(FaultKind::Partition);
         let faults = links::as_cuts(&links);
         self.apply(faults, partition::injection(Cut { name: label.to_owned(), links }), None)?;
         for number in earlier {
@@ -123,9 +121,9 @@ impl<'a> ManualFaults<'a> {
         impairment: Impairment,
         seed: u64,
     ) -> anyhow::Result<()> {
-        self.end_all(self.active_of_kind(&packets::KIND))?;
+        self.end_all(self.active_of_kind(FaultKind::Packets))?;
         if impairment.is_none() {
-            return self.act(&Action::impair(links, impairment, seed));
+            return self.act(&Action::Impair { links, impairment, seed });
         }
         ensure!(!links.is_empty(), "{label}: there is no such link");
         let faults = links::as_packet_faults(&links, impairment, seed);
@@ -137,12 +135,12 @@ impl<'a> ManualFaults<'a> {
 
     /// Ends all faults, except that nodes stay down or paused.
     pub fn heal(&mut self) -> anyhow::Result<()> {
-        let had_partition = !self.active_of_kind(&partition::KIND).is_empty();
+        let had_partition = !self.active_of_kind(FaultKind::Partition).is_empty();
         // 1. Packet faults end first, because held packets would block the verification of the links.
-        let released = self.end_all(self.active_of_kind(&packets::KIND));
+        let released = self.end_all(self.active_of_kind(FaultKind::Packets));
         // 2. The other faults end.
         self.end_all(
-            self.active_where(|record| !matches!(record.kind().effect, Effect::Down | Effect::Paused)),
+            self.active_where(|record| !matches!(record.kind().effect(), Effect::Down | Effect::Paused)),
         )?;
         // 3. Verify what is not yet verified. The end of a partition has verified the links, but until then it may have
         // blocked the verification of step 1.
@@ -184,7 +182,7 @@ impl<'a> ManualFaults<'a> {
         self.end_all(self.active_within(Effect::Paused, nodes))?;
         for &node in nodes {
             if !self.is_down(node) {
-                let fault = kill::of(Victims::Nodes(vec![node])).graceful();
+                let fault = Fault::kill(Victims::Nodes(vec![node])).graceful();
                 self.inject(&ManualFault { fault, for_ms: None })?;
             }
         }
@@ -205,7 +203,7 @@ impl<'a> ManualFaults<'a> {
 
     /// Returns whether the active faults only keep nodes down until they are started, which needs no record.
     pub fn can_be_forgotten(&self) -> bool {
-        self.active().all(|record| record.kind().effect == Effect::Down && record.until_ms.is_none())
+        self.active().all(|record| record.kind().effect() == Effect::Down && record.until_ms.is_none())
     }
 
     /// Describes the active faults.
@@ -222,12 +220,12 @@ impl<'a> ManualFaults<'a> {
     }
 
     /// Returns all faults so far, as a schedule.
-    pub fn schedule(&self) -> Vec<PlannedFault> {
-        to_planned(&record::schedule(self.records.values().collect(), self.now_ms()))
+    pub fn schedule(&self) -> Vec<Entry> {
+        record::schedule(self.records.values().collect(), self.now_ms())
     }
 
     /// Checks that the named nodes exist, and replaces a word such as `leader` by its nodes.
-    fn resolve(&mut self, fault: &TypedFault) -> anyhow::Result<TypedFault> {
+    fn resolve(&mut self, fault: &Fault) -> anyhow::Result<Fault> {
         let members = self.cluster.nodes();
         for node in fault.mentioned_nodes() {
             ensure!(
@@ -265,7 +263,7 @@ impl<'a> ManualFaults<'a> {
     }
 
     /// Refuses a fault that cannot work on all of its nodes, before it hits the first.
-    fn check(&self, fault: &TypedFault) -> anyhow::Result<()> {
+    fn check(&self, fault: &Fault) -> anyhow::Result<()> {
         if needs_running_nodes(fault) {
             for &node in fault.nodes() {
                 ensure!(!self.is_down(node), "{node} is down");
@@ -283,16 +281,16 @@ impl<'a> ManualFaults<'a> {
     }
 
     /// Makes a change through the admin API. Unlike in a run, it is tried only once.
-    fn change(&mut self, fault: &TypedFault, for_ms: Option<u64>) -> anyhow::Result<()> {
+    fn change(&mut self, fault: &Fault, for_ms: Option<u64>) -> anyhow::Result<()> {
         let can_rejoin = self.cluster.system().capabilities().admits_spares;
-        let (action, undo) = match fault.variant() {
-            Some(Fault::Members { change: MembersChange::Leaves(victims) }) if can_rejoin => {
-                let node = victims.named()[0];
+        let (action, undo) = match fault.parameters() {
+            Some(AdminChange::Remove) if can_rejoin => {
+                let node = fault.nodes()[0];
                 (Action::Remove { node }, Some(Action::Add { node }))
             }
-            Some(Fault::JoinLeave { group }) => (Action::Leave { group }, Some(Action::Join { group })),
-            Some(Fault::MoveShards { shard, steps }) => (Action::MoveShard { shard, steps }, None),
-            Some(Fault::Transfer { order }) => (self.transfer(&order)?, None),
+            Some(&AdminChange::Leave { group }) => (Action::Leave { group }, Some(Action::Join { group })),
+            Some(&AdminChange::MoveShard { shard, steps }) => (Action::MoveShard { shard, steps }, None),
+            Some(AdminChange::Transfer { order }) => (self.transfer(order)?, None),
             _ => bail!("`{fault}` needs a run\nhint: {RUN_HINT}"),
         };
         if let Some(undo) = undo {
@@ -320,19 +318,14 @@ impl<'a> ManualFaults<'a> {
     }
 
     /// Carries out actions as one fault, which `faults` describe in the schedule.
-    fn apply(
-        &mut self,
-        faults: Vec<TypedFault>,
-        injection: Injection,
-        for_ms: Option<u64>,
-    ) -> anyhow::Result<()> {
+    fn apply(&mut self, faults: Vec<Fault>, injection: Injection, for_ms: Option<u64>) -> anyhow::Result<()> {
         let number = self.injector.log.next_number();
         let record = self.new_record(injection.name.clone(), faults, for_ms);
         let outcome = self.injector.apply(number, record.kind(), injection, None);
         self.begin(number, record, outcome)
     }
 
-    fn new_record(&self, label: String, faults: Vec<TypedFault>, for_ms: Option<u64>) -> Record {
+    fn new_record(&self, label: String, faults: Vec<Fault>, for_ms: Option<u64>) -> Record {
         let at_ms = self.now_ms();
         Record { label, faults, at_ms, until_ms: for_ms.map(|for_ms| at_ms + for_ms), is_active: true }
     }
@@ -354,9 +347,9 @@ impl<'a> ManualFaults<'a> {
             Err(error) => failure(&record.label, error),
         };
         // A run would end here. The cluster goes on, so the network must be as the active faults say.
-        if record.kind() == &packets::KIND {
+        if record.kind() == FaultKind::Packets {
             self.injector.reapply(&self.no_impairment());
-        } else if record.kind() == &partition::KIND {
+        } else if record.kind() == FaultKind::Partition {
             self.injector.reapply(&Action::Heal);
         }
         Err(error)
@@ -375,7 +368,7 @@ impl<'a> ManualFaults<'a> {
         let record = &self.records[&number];
         let label = match self.injector.first_undo(number) {
             Some(action) => action.to_string(),
-            None if record.kind().effect == Effect::Down => {
+            None if record.kind().effect() == Effect::Down => {
                 Action::StartAll { nodes: record.nodes().iter().copied().collect() }.to_string()
             }
             None => format!("undo {}", record.label),
@@ -414,7 +407,7 @@ impl<'a> ManualFaults<'a> {
     /// Returns whether none of a fault's nodes is still in the state into which it has put them.
     fn has_lost_effect(&self, record: &Record) -> bool {
         let mut nodes = record.nodes().iter().copied();
-        match record.kind().effect {
+        match record.kind().effect() {
             Effect::Down => !nodes.any(|node| self.is_down(node)),
             Effect::Paused => !nodes.any(|node| matches!(self.cluster.state(node), NodeState::Paused { .. })),
             Effect::Degraded | Effect::Links | Effect::HeldSyncs => false,
@@ -424,7 +417,7 @@ impl<'a> ManualFaults<'a> {
     /// Gives a node that starts before the others of a power loss its own line in the schedule.
     fn release_from_power_loss(&mut self, node: NodeId) {
         let shared = self
-            .active_where(|record| record.kind().effect == Effect::Down && record.nodes().contains(&node));
+            .active_where(|record| record.kind().effect() == Effect::Down && record.nodes().contains(&node));
         let Some(&number) = shared.first() else { return };
         let record = &self.records[&number];
         let mut own = record.narrowed_to(vec![node]);
@@ -452,21 +445,21 @@ impl<'a> ManualFaults<'a> {
     }
 
     fn no_impairment(&self) -> Action {
-        Action::impair(all_links(self.cluster.nodes()), Impairment::default(), 0)
+        Action::Impair { links: all_links(self.cluster.nodes()), impairment: Impairment::default(), seed: 0 }
     }
 
     fn active(&self) -> impl Iterator<Item = &Record> {
         self.records.values().filter(|record| record.is_active)
     }
 
-    fn active_of_kind(&self, kind: &Kind) -> Vec<usize> {
+    fn active_of_kind(&self, kind: FaultKind) -> Vec<usize> {
         self.active_where(|record| record.kind() == kind)
     }
 
     /// Returns the numbers of the active faults that have an effect, and hit none but these nodes.
     fn active_within(&self, effect: Effect, nodes: &[NodeId]) -> Vec<usize> {
         self.active_where(|record| {
-            record.kind().effect == effect && record.nodes().iter().all(|node| nodes.contains(node))
+            record.kind().effect() == effect && record.nodes().iter().all(|node| nodes.contains(node))
         })
     }
 
@@ -489,15 +482,15 @@ impl<'a> ManualFaults<'a> {
     }
 }
 
-fn needs_running_nodes(fault: &TypedFault) -> bool {
-    fault.kind.driver == Driver::Injector
-        && fault.kind.effect != Effect::Links
+fn needs_running_nodes(fault: &Fault) -> bool {
+    fault.kind.driver() == Driver::Injector
+        && fault.kind.effect() != Effect::Links
         && fault.parameters.aim() == Aim::RunningNodes
 }
 
 /// Gives each node a fault of its own if the kind allows that, so that one can end before the others.
-fn split_by_node(fault: TypedFault) -> Vec<TypedFault> {
-    if fault.nodes().len() < 2 || !needs_running_nodes(&fault) || fault.kind.overlap == Overlap::Never {
+fn split_by_node(fault: Fault) -> Vec<Fault> {
+    if fault.nodes().len() < 2 || !needs_running_nodes(&fault) || fault.kind.overlap() == Overlap::Never {
         return vec![fault];
     }
     fault.nodes().iter().map(|&node| fault.with_victims(Victims::Nodes(vec![node]))).collect()

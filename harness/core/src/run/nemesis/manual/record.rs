@@ -1,7 +1,7 @@
 //! The record of a fault that was given by hand, and the schedule that repeats such faults.
 
 use crate::node_id::NodeId;
-use crate::plan::{Entry, Item, Kind, TypedFault, Victims};
+use crate::plan::{Entry, Fault, FaultKind, Item, Victims};
 
 /// In the schedule, the time before the first fault, and the longest time without a fault.
 pub const CALM_MS: u64 = 3_000;
@@ -11,7 +11,7 @@ pub const CALM_MS: u64 = 3_000;
 pub(super) struct Record {
     pub(super) label: String,
     /// Its lines in the schedule: at least one, and all of one kind. Only a network fault has several.
-    pub(super) faults: Vec<TypedFault>,
+    pub(super) faults: Vec<Fault>,
     pub(super) at_ms: u64,
     /// When it has ended, or is to end.
     pub(super) until_ms: Option<u64>,
@@ -19,7 +19,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn kind(&self) -> &'static Kind {
+    pub(super) fn kind(&self) -> FaultKind {
         self.faults[0].kind
     }
 

@@ -1,7 +1,7 @@
 //! Parses the words of a command that gives a fault by hand.
 
 use crate::plan::script::read_entry;
-use crate::plan::{Item, NodeNames, ScriptError, TypedFault, Victims, Words};
+use crate::plan::{Fault, Item, NodeNames, ScriptError, Victims, Words};
 use crate::system::Capabilities;
 
 pub(super) const RUN_HINT: &str = "write it into a file, for `ordeal run --schedule`";
@@ -14,7 +14,7 @@ pub struct InvalidWords(String);
 /// A fault as it was given.
 pub struct ManualFault {
     /// The fault.
-    pub fault: TypedFault,
+    pub fault: Fault,
     /// Its duration. Without one, it lasts until it is ended by hand.
     pub(super) for_ms: Option<u64>,
 }

@@ -68,7 +68,7 @@ impl FaultTarget for FakeTarget {
                 self.cut.lock().unwrap().clear();
                 return Ok(evidence());
             }
-            Action::Treat { links, treatment: impairment, .. } => {
+            Action::Impair { links, impairment, .. } => {
                 *self.impaired.lock().unwrap() =
                     if impairment.is_none() { BTreeSet::new() } else { links.clone() };
                 return Ok(evidence());
@@ -82,13 +82,13 @@ impl FaultTarget for FakeTarget {
                 states.extend(nodes.iter().map(|&node| (node, NodeState::Up { pid: 1 })));
                 return Ok(evidence());
             }
-            Action::SpoilDisk { node, trouble: DiskFault::Errors { .. } }
+            Action::DiskFault { node, fault: DiskFault::Errors { .. } }
                 if self.never_syncs == Some(*node) =>
             {
                 return Err(NotVerified { unmet: true, ..refuse("it synced nothing") });
             }
-            Action::SpoilDisk { node, .. } => (node, "up", NodeState::Up { pid: 1 }),
-            Action::MendDisk { .. } => return Ok(evidence()),
+            Action::DiskFault { node, .. } => (node, "up", NodeState::Up { pid: 1 }),
+            Action::ClearDiskFault { .. } => return Ok(evidence()),
             Action::Kill { node } | Action::Damage { node, .. } => (node, "up", NodeState::Down),
             Action::Start { node } | Action::StartDamaged { node } => {
                 (node, "down", NodeState::Up { pid: 1 })
@@ -96,9 +96,9 @@ impl FaultTarget for FakeTarget {
             Action::Pause { node } => (node, "up", NodeState::Paused { pid: 1 }),
             Action::Resume { node } => (node, "paused", NodeState::Up { pid: 1 }),
             Action::SetClocks { .. }
-            | Action::RightClocks { .. }
-            | Action::Strain { .. }
-            | Action::Relieve { .. } => return Ok(evidence()),
+            | Action::ResetClocks { .. }
+            | Action::Limit { .. }
+            | Action::ClearLimit { .. } => return Ok(evidence()),
             Action::Add { .. }
             | Action::Remove { .. }
             | Action::Transfer { .. }
@@ -147,8 +147,9 @@ fn evidence() -> Evidence {
 }
 
 fn plan(seed: u64, nodes: u32) -> Plan {
-    let supported = |kind: &FaultKind| kind.unsupported(nodes, 2).is_none();
-    plan_of(seed, nodes, FaultKind::ALL.into_iter().filter(supported).collect())
+    let supported =
+        |kind: &FaultKind| crate::plan::FaultSupport::of(nodes, 2).obstacle(*kind, true).is_none();
+    plan_of(seed, nodes, FaultKind::families().filter(supported).collect())
 }
 
 /// Returns a 30 s plan with these fault kinds.
@@ -196,7 +197,8 @@ fn every_fault_is_injected_and_undone_with_any_leader() {
                 executed.result.unwrap_or_else(|error| panic!("seed {seed}, {nodes} nodes: {error}"));
                 assert!(target.is_healed(), "seed {seed}");
                 let spans = spans(&executed.events);
-                let steps = plan.faults.iter().filter(|planned| !planned.fault.kind().is_change()).count();
+                let steps =
+                    plan.entries.iter().filter(|planned| !planned.fault().unwrap().kind.is_change()).count();
                 assert_eq!(spans.len(), steps, "seed {seed}");
                 assert!(spans.iter().all(|span| !span.began.is_empty() && !span.undone.is_empty()));
             }
@@ -234,13 +236,14 @@ fn a_stopped_schedule_injects_no_more_faults() {
 #[test]
 fn a_down_victim_is_replaced_and_too_few_victims_miss_the_fault() {
     let mut one = plan(1, 3);
-    one.faults.truncate(1);
-    one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(3)]) };
+    one.entries.truncate(1);
+    one.entries[0].item = crate::plan::Item::Fault(Fault::kill(Victims::Nodes(vec![NodeId(3)])));
     let target = FakeTarget::new(3, None, None);
     target.states.lock().unwrap().insert(NodeId(3), NodeState::Paused { pid: 1 });
     assert!(run(&one, &target, &Latch::new()).result.is_ok());
     assert_eq!(*target.acted.lock().unwrap(), ["kill n1", "start n1"]);
-    one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(1), NodeId(2), NodeId(3)]) };
+    one.entries[0].item =
+        crate::plan::Item::Fault(Fault::kill(Victims::Nodes(vec![NodeId(1), NodeId(2), NodeId(3)])));
     let executed = run(&one, &target, &Latch::new());
     assert!(executed.result.is_ok());
     let is_missed = |event: &Event| matches!(event, Event::FaultMissed { reason, .. } if reason == "only 2 of 3 victims are up");
@@ -250,7 +253,7 @@ fn a_down_victim_is_replaced_and_too_few_victims_miss_the_fault() {
 /// Runs a schedule on five nodes and a spare. Returns the events and the reasons for missed faults.
 fn run_written(text: &str, target: &FakeTarget) -> (Vec<Event>, Vec<String>) {
     let script: Script = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
-    let executed = run(&Plan { faults: script.faults, ..plan(1, 5) }, target, &Latch::new());
+    let executed = run(&Plan { entries: script.faults, ..plan(1, 5) }, target, &Latch::new());
     executed.result.unwrap_or_else(|error| panic!("{text}: {error}"));
     assert!(target.is_healed(), "{text}");
     let reason = |event: &Event| match event {
@@ -282,7 +285,7 @@ fn a_leading_spare_has_its_links_cut_and_impaired() {
         Event::FaultBegan { done, .. } => done.clone(),
         _ => None,
     });
-    let fault = done.expect("the fault was injected").fault.to_string();
+    let fault = done.expect("the fault was injected").item.to_string();
     assert_eq!(fault, "packets from leader delay=5ms seed 0", "a schedule cannot name n6");
 }
 
@@ -358,7 +361,7 @@ fn healing_clears_all_remaining_faults() {
     let target = FakeTarget::new(5, None, None);
     target.states.lock().unwrap().insert(NodeId(1), NodeState::Paused { pid: 1 });
     target.states.lock().unwrap().insert(NodeId(2), NodeState::Down);
-    let crashed = NodeState::Crashed { how: "exit code 101".to_owned(), last_words: vec![] };
+    let crashed = NodeState::Crashed { how: "exit code 101".to_owned(), stderr_tail: vec![] };
     target.states.lock().unwrap().insert(NodeId(3), crashed);
     target.cut.lock().unwrap().insert(Link { from: NodeId(1), to: NodeId(2) });
     let dir = tempfile::tempdir().unwrap();

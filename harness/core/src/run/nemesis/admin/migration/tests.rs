@@ -6,7 +6,8 @@ use std::sync::Mutex;
 use super::*;
 use crate::artifacts::{Event, EventLog, read_events, spans};
 use crate::latch::Latch;
-use crate::plan::{Fault, FaultKind, Plan, PlannedFault};
+use crate::plan::AdminChange;
+use crate::plan::{Entry, Fault, FaultKind, Plan};
 use crate::run::nemesis::active::ActiveFaults;
 use crate::run::nemesis::schedule::tests::plan_of;
 use crate::run::nemesis::target::FaultTarget;
@@ -51,8 +52,8 @@ impl FaultTarget for FakeCluster {
         let mut steps = self.steps.lock().unwrap();
         let (from, to) = steps.map_or(STAGES[0], |step| STAGES[step.min(STAGES.len() - 1)]);
         *steps = steps.map(|step| step + 1);
-        let view = |node: u32, stage: Option<MoveStage>| {
-            let moves = stage.map(|stage| (4, stage)).into_iter().collect();
+        let view = |node: u32, target: Option<MoveStage>| {
+            let moves = target.map(|target| (4, target)).into_iter().collect();
             let group = GroupView { group: node - 1, term: 1, leads: true, moves, ..GroupView::default() };
             (NodeId(node), NodeView { node: NodeId(node), groups: vec![group] })
         };
@@ -66,11 +67,8 @@ impl FaultTarget for FakeCluster {
 }
 
 fn kill_once(part: Part, moment: Moment) -> Vec<Event> {
-    let fault = Fault::KillMover { shard: 4, steps: 1, part, moment };
-    let plan = Plan {
-        faults: vec![PlannedFault { at_ms: 0, for_ms: 1, anchor: None, fault }],
-        ..plan_of(1, 3, vec![FaultKind::Kill])
-    };
+    let fault = Fault::admin(AdminChange::KillMover { shard: 4, steps: 1, part, moment });
+    let plan = Plan { entries: vec![Entry::timed(0, 1, fault)], ..plan_of(1, 3, vec![FaultKind::Kill]) };
     let target = FakeCluster { steps: Mutex::new(None), down: Mutex::default() };
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
@@ -79,12 +77,12 @@ fn kill_once(part: Part, moment: Moment) -> Vec<Event> {
     let (start, timeout) = (Instant::now(), Duration::from_millis(100));
     let changes = Changes {
         plan: &plan,
-        stage: &target,
+        target: &target,
         events: &events,
         now_ns: &|| 7,
-        trouble: &active_faults,
+        active_faults: &active_faults,
         start,
-        calm: timeout,
+        timeout,
         stop: &stop,
     };
     assert_eq!(changes.run(FaultKind::KillMover).unwrap_or_else(|error| panic!("{error}")), None);

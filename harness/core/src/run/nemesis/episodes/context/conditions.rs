@@ -43,7 +43,7 @@ const HEALING_PAUSE: f64 = 0.3;
 impl Context<'_> {
     /// Draws the conditions of the current episode. They have a stream of their own, so that a replay, which is given
     /// them, draws the same numbers for everything else.
-    pub(crate) fn draw_conditions(&self, seed: u64) -> Conditions {
+    pub fn draw_conditions(&self, seed: u64) -> Conditions {
         let (mut rng, mut conditions) = (generator(seed, Stream::Settings), Conditions::default());
         // Clients then write only when a step asks them to, so that nodes lag by just the drawn amounts at any rate.
         let is_quiet_walk = self.name == WALK
@@ -95,7 +95,7 @@ impl Context<'_> {
     }
 
     /// Brings about the conditions of the current episode.
-    pub(crate) fn apply_conditions(&mut self) -> Step {
+    pub fn apply_conditions(&mut self) -> Step {
         for (&node, &ms) in self.cluster.nodes().iter().zip(&self.conditions.syncs_ms) {
             self.cluster.set_sync_latency(node, Duration::from_millis(ms.into()));
         }
@@ -118,7 +118,7 @@ impl Context<'_> {
 
     /// Lets the last faults of an episode last for as long as its waits are stretched, and restores the links one by one
     /// if it is to. The deadline may cut this short.
-    pub(crate) fn wind_down(&mut self) -> Step {
+    pub fn wind_down(&mut self) -> Step {
         if self.conditions.stretch() > 1.0 && !self.injector.active().is_empty() {
             self.wait(1.0 - 1.0 / self.conditions.stretch())?;
         }
@@ -137,14 +137,14 @@ impl Context<'_> {
     }
 
     /// Lets silent clients read. Only a read can show that an idle node has missed something.
-    pub(crate) fn end_silence(&self) {
+    pub fn end_silence(&self) {
         if self.conditions.load == Silence {
             self.load.set_level(Reads);
         }
     }
 
     /// Lets all clients send again, while the other conditions last.
-    pub(crate) fn resume_load(&self) {
+    pub fn resume_load(&self) {
         self.load.set_level(Full);
     }
 
@@ -152,7 +152,7 @@ impl Context<'_> {
         self.name == LONG_OUTAGE && self.is_dependency()
     }
 
-    pub(crate) fn end_conditions(&mut self) {
+    pub fn end_conditions(&mut self) {
         self.conditions = Conditions::default();
         self.load.set_level(Full);
         self.cluster.nodes().iter().for_each(|&node| self.cluster.set_sync_latency(node, Duration::ZERO));
@@ -160,17 +160,17 @@ impl Context<'_> {
 
     /// Waits for something that needs writes, whatever the load. Clients that are pinned to the episode's leader keep
     /// the reduced load, so that it can stay idle once it is cut off.
-    pub(crate) fn with_writes<T>(&self, wait: impl FnOnce() -> T) -> T {
+    pub fn with_writes<T>(&self, wait: impl FnOnce() -> T) -> T {
         self.with_demand(Demand::Except(self.leader), wait)
     }
 
     /// Like [`Context::with_writes`], but the leader's clients write too.
-    pub(crate) fn with_all_writers<T>(&self, wait: impl FnOnce() -> T) -> T {
+    pub fn with_all_writers<T>(&self, wait: impl FnOnce() -> T) -> T {
         self.with_demand(Demand::All, wait)
     }
 
     /// Like [`Context::with_writes`], but sends no write to any other node, if that is possible.
-    pub(crate) fn with_writes_at<T>(&self, node: NodeId, wait: impl FnOnce() -> T) -> T {
+    pub fn with_writes_at<T>(&self, node: NodeId, wait: impl FnOnce() -> T) -> T {
         match self.leaders.is_single() && self.clients.has_pinned_writers(node) {
             true => self.with_demand(Demand::At(node), wait),
             false => self.with_writes(wait),
@@ -186,6 +186,6 @@ impl Context<'_> {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the numbers are small, and the cast saturates")]
-pub(crate) fn whole(number: f64) -> u32 {
+pub fn whole(number: f64) -> u32 {
     number.round() as u32
 }

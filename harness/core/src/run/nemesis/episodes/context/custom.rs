@@ -7,27 +7,22 @@
 use super::{Context, Halt, Step};
 use crate::exit::Cause;
 use crate::node_id::NodeId;
-use crate::plan::kind::Driver;
-use crate::plan::{Fault, Item, TypedFault, Victims};
+use crate::plan::{Fault, Victims};
 use crate::run::nemesis::action_error::ScheduleError;
+use crate::system::faults::Driver;
 
 impl Context<'_> {
-    /// Converts a script's fault, and refuses one that an episode cannot inject.
-    pub(crate) fn check_fault(&self, fault: &Fault) -> Step<TypedFault> {
-        match Item::from(fault) {
-            Item::Fault(typed) if typed.kind.driver == Driver::Injector => {
-                self.check_nodes(&typed.mentioned_nodes())?;
-                Ok(typed)
-            }
-            _ => {
-                let hint = "use a built-in episode or a schedule for it";
-                Err(self.refuse(&format!("`{fault}` is not a fault that an episode can inject"), hint))
-            }
+    /// Refuses a fault that an episode cannot inject.
+    pub fn check_fault(&self, fault: &Fault) -> Step {
+        if fault.kind.driver() != Driver::Injector {
+            let hint = "use a built-in episode or a schedule for it";
+            return Err(self.refuse(&format!("`{fault}` is not a fault that an episode can inject"), hint));
         }
+        self.check_nodes(&fault.mentioned_nodes())
     }
 
     /// Refuses nodes that the cluster does not have.
-    pub(crate) fn check_nodes(&self, nodes: &[NodeId]) -> Step {
+    pub fn check_nodes(&self, nodes: &[NodeId]) -> Step {
         let all = self.cluster.all_nodes();
         match nodes.iter().find(|node| self.is_custom && !all.contains(node)) {
             Some(node) => {
@@ -38,7 +33,7 @@ impl Context<'_> {
     }
 
     /// Returns the reason to skip a fault if other nodes have replaced the victims that it names.
-    pub(crate) fn check_victims(&self, asked: &TypedFault, resolved: &TypedFault) -> Result<(), String> {
+    pub fn check_victims(&self, asked: &Fault, resolved: &Fault) -> Result<(), String> {
         if self.is_custom
             && let Some(Victims::Nodes(named)) = &asked.victims
             && let Some(node) = named.iter().find(|node| !resolved.nodes().contains(node))
@@ -49,7 +44,7 @@ impl Context<'_> {
     }
 
     /// Handles a restart in a run that allows no crashes.
-    pub(crate) fn skip_restart(&self) -> Step {
+    pub fn skip_restart(&self) -> Step {
         let hint = "allow one of them, and list it in `Nemesis::needs`";
         match self.is_custom {
             true => {
@@ -60,7 +55,7 @@ impl Context<'_> {
     }
 
     /// Records that a call had no effect. The episode goes on.
-    pub(crate) fn note_no_effect(&self, description: &str) {
+    pub fn note_no_effect(&self, description: &str) {
         if self.is_custom {
             self.not_reached(description);
         }

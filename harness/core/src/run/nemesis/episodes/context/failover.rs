@@ -25,7 +25,7 @@ const UNIT_FLOOR: Duration = Duration::from_millis(50);
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct Failover {
+pub struct Failover {
     given: Option<Duration>,
     /// Sorted.
     measured: Vec<Duration>,
@@ -40,22 +40,17 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    pub(crate) fn new(
-        given: Option<Duration>,
-        is_possible: bool,
-        run_time: Duration,
-        speed: Speed,
-    ) -> Failover {
+    pub fn new(given: Option<Duration>, is_possible: bool, run_time: Duration, speed: Speed) -> Failover {
         let given = given.map(|time| time.clamp(CONFIGURED_BOUNDS.0, CONFIGURED_BOUNDS.1));
         let drawn = speed.shorten(INITIAL_UNIT, 2 * UNIT_FLOOR);
         Failover { given, is_possible, drawn, run_time, speed, ..Failover::default() }
     }
 
-    pub(crate) fn unit(&self) -> Duration {
+    pub fn unit(&self) -> Duration {
         self.given.or(self.median()).unwrap_or(self.drawn)
     }
 
-    pub(crate) fn median(&self) -> Option<Duration> {
+    pub fn median(&self) -> Option<Duration> {
         // Of two, the longer is safer: a fault that is too short tests nothing.
         let median = self.measured.get(self.measured.len() / 2)?;
         Some(self.bounded(*median))
@@ -65,16 +60,16 @@ impl Failover {
         measured.clamp(self.speed.shorten(MEASURED_BOUNDS.0, UNIT_FLOOR), MEASURED_BOUNDS.1)
     }
 
-    pub(crate) fn is_known(&self) -> bool {
+    pub fn is_known(&self) -> bool {
         self.given.is_some() || !self.measured.is_empty()
     }
 
-    pub(crate) fn is_possible(&self) -> bool {
+    pub fn is_possible(&self) -> bool {
         self.is_possible
     }
 
     /// Unless `is_observable`, the system may well have failovers, so its faults must outlast common timeouts.
-    pub(crate) fn begin_episode(&mut self, rng: &mut Pcg64Mcg, is_observable: bool) {
+    pub fn begin_episode(&mut self, rng: &mut Pcg64Mcg, is_observable: bool) {
         let least = if is_observable { MEASURED_BOUNDS.0 } else { UNOBSERVED_UNIT_MIN };
         let drawn =
             self.speed.shorten(least, UNIT_FLOOR).mul_f64(rng.random_range(0.0..SPREAD_DOUBLINGS).exp2());
@@ -84,38 +79,38 @@ impl Failover {
     }
 
     /// Returns whether another attempt to find a failover is worth its time.
-    pub(crate) fn needs_measurement(&self) -> bool {
+    pub fn needs_measurement(&self) -> bool {
         let spent: Duration = self.attempts.iter().sum();
         self.is_possible && self.given.is_none() && self.measured.is_empty() && spent < self.run_time / 3
     }
 
-    pub(crate) fn attempts(&self) -> usize {
+    pub fn attempts(&self) -> usize {
         self.attempts.len()
     }
 
     /// Returns how long an attempt lasts if the fault changes nothing, and if it has certainly hit a leader.
-    pub(crate) fn attempt_limits(&self) -> (Duration, Duration) {
+    pub fn attempt_limits(&self) -> (Duration, Duration) {
         let longest = (self.run_time / 3).clamp(ATTEMPT_MIN, MEASURED_BOUNDS.1);
         let growth = 1.3_f64.powf(self.attempts.len() as f64);
         let first = self.speed.shorten((self.run_time / 12).max(ATTEMPT_MIN), ATTEMPT_MIN / 2);
         (first.mul_f64(growth.min(30.0)).min(longest), longest)
     }
 
-    pub(crate) fn note(&mut self, time: Duration) {
+    pub fn note(&mut self, time: Duration) {
         self.measured.insert(self.measured.partition_point(|other| *other < time), time);
     }
 
     /// Takes the time after a crash as the unit until there is a better one. Closed connections may have shortened it.
-    pub(crate) fn note_rough(&mut self, time: Duration) {
+    pub fn note_rough(&mut self, time: Duration) {
         self.drawn = self.bounded(time);
     }
 
-    pub(crate) fn note_leaderless(&mut self, waited: Duration) {
+    pub fn note_leaderless(&mut self, waited: Duration) {
         self.attempts.push(waited);
     }
 
     /// Returns the longest time for which a leader was gone without a successor.
-    pub(crate) fn longest_leaderless(&self) -> Option<Duration> {
+    pub fn longest_leaderless(&self) -> Option<Duration> {
         self.attempts.iter().max().copied()
     }
 }

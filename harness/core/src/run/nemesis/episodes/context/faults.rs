@@ -13,10 +13,10 @@ use crate::cluster::{Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Impairment, LabKind, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::faults::{kill, packets, partition, sync_stall};
-use crate::plan::{
-    self, Cut, Fault, FaultKind, ImpairedLinks, Kind, Reach, Role, Settings, TypedFault, Victims,
-};
+use crate::plan::Entry;
+use crate::plan::faults::packets::Packets;
+use crate::plan::faults::{packets, partition};
+use crate::plan::{self, Cut, Fault, FaultKind, ImpairedLinks, Reach, Role, Settings, Victims};
 use crate::run::nemesis::make_tolerated;
 use crate::threads::Lock;
 
@@ -29,12 +29,7 @@ impl Context<'_> {
     /// Injects a fault and verifies it. If the nodes do not encounter it, the episode continues but does not count
     /// as reached. It ends if a node that the fault names is not running.
     pub fn inject(&mut self, fault: &Fault) -> Step<FaultId> {
-        let typed = self.check_fault(fault)?;
-        self.inject_typed(&typed)
-    }
-
-    /// Like [`Context::inject`], for a fault of any kind.
-    pub(crate) fn inject_typed(&mut self, fault: &TypedFault) -> Step<FaultId> {
+        self.check_fault(fault)?;
         let id = self.try_inject(fault)?;
         if !self.is_active(id) {
             self.not_reached(format!("`{fault}` was skipped"));
@@ -43,9 +38,9 @@ impl Context<'_> {
     }
 
     /// Injects a fault that the episode can do without.
-    pub(crate) fn try_inject(&mut self, fault: &TypedFault) -> Step<FaultId> {
+    pub fn try_inject(&mut self, fault: &Fault) -> Step<FaultId> {
         let id = self.next_id();
-        match (&self.run.audit, fault.kind.family) {
+        match (&self.run.audit, fault.kind.family()) {
             (Some(audit), FaultKind::Damage) => audit.suspend(),
             (Some(audit), FaultKind::Disk) => audit.suspend_states(),
             _ => {}
@@ -64,8 +59,8 @@ impl Context<'_> {
     }
 
     /// Resolves a fault's victims. Damage to named nodes hits no substitute, since an episode prepares its victim.
-    fn resolve(&self, fault: &TypedFault) -> Result<TypedFault, String> {
-        let (FaultKind::Damage, Some(Victims::Nodes(nodes))) = (fault.kind.family, &fault.victims) else {
+    fn resolve(&self, fault: &Fault) -> Result<Fault, String> {
+        let (FaultKind::Damage, Some(Victims::Nodes(nodes))) = (fault.kind.family(), &fault.victims) else {
             let resolved = self.injector.victims.resolve(fault)?;
             self.check_victims(fault, &resolved)?;
             return Ok(resolved);
@@ -82,7 +77,7 @@ impl Context<'_> {
         }
     }
 
-    pub(crate) fn is_active(&self, fault: FaultId) -> bool {
+    pub fn is_active(&self, fault: FaultId) -> bool {
         self.injector.name(fault.0).is_some()
     }
 
@@ -96,34 +91,34 @@ impl Context<'_> {
         Ok(())
     }
 
-    fn note_fault(&mut self, id: FaultId, kind: &'static Kind) {
+    fn note_fault(&mut self, id: FaultId, kind: FaultKind) {
         if let Some(name) = self.injector.name(id.0) {
             self.note_verified(kind, name.to_owned());
             self.changed = Instant::now();
         }
     }
 
-    pub(crate) fn note_verified(&mut self, kind: &'static Kind, evidence: String) {
+    pub fn note_verified(&mut self, kind: FaultKind, evidence: String) {
         self.note(evidence);
         self.has_fault = true;
         if kind.is_base() || kind.is_graceful() {
-            self.injected.insert(kind.family);
+            self.injected.insert(kind.family());
         }
     }
 
-    pub(crate) fn next_id(&self) -> FaultId {
+    pub fn next_id(&self) -> FaultId {
         FaultId(self.injector.log.next_number())
     }
 
     /// Draws one fault as the uniform strategy would.
-    pub(crate) fn sample(&mut self, kind: FaultKind) -> Fault {
+    pub fn sample(&mut self, kind: FaultKind) -> Fault {
         let mut rng = self.rng.clone();
         let fault = self.sample_with(kind, &mut rng);
         self.rng = rng;
         fault
     }
 
-    pub(crate) fn sample_with(&self, kind: FaultKind, rng: &mut Pcg64Mcg) -> Fault {
+    pub fn sample_with(&self, kind: FaultKind, rng: &mut Pcg64Mcg) -> Fault {
         let mut settings =
             Settings { seed: rng.random(), faults: vec![kind], time_ms: 30_000, ..self.settings.clone() };
         let aims_outward =
@@ -131,13 +126,14 @@ impl Context<'_> {
         if aims_outward {
             settings.nodes = 2;
         }
-        let drawn = plan::draw(&settings).faults;
-        let mut fault = match drawn.choose(rng).expect("every kind has a generator").fault.clone() {
-            Fault::Packets { reach, treatment, seed, .. } if aims_outward => {
+        let entries = plan::draw(&settings).entries;
+        let drawn = entries.choose(rng).and_then(Entry::fault).expect("every family has a generator");
+        let mut fault = match drawn.parameters() {
+            Some(&Packets { reach, impairment, seed, .. }) if aims_outward => {
                 let reach = if reach == Reach::Along { Reach::Around } else { reach };
-                Fault::packets(reach, Victims::Nodes(vec![self.nodes[0]]), treatment, seed)
+                Fault::packets(reach, Victims::Nodes(vec![self.nodes[0]]), impairment, seed)
             }
-            fault => fault.renumbered(&self.role().nodes),
+            _ => drawn.clone().renumbered(&self.role().nodes),
         };
         let mut capabilities = self.capabilities.clone();
         if self.cluster.system().assumes_bounded_drift() {
@@ -152,7 +148,7 @@ impl Context<'_> {
         if self.allows(FaultKind::Power) && (!self.allows(FaultKind::Kill) || self.coin()) {
             return self.cut_power(nodes);
         }
-        self.inject(&Fault::Kill { victims: Victims::Nodes(nodes.to_vec()) })
+        self.inject(&Fault::kill(Victims::Nodes(nodes.to_vec())))
     }
 
     /// Crashes and restarts nodes. In your own episode, it is an error if the run allows neither kills nor power losses.
@@ -164,21 +160,21 @@ impl Context<'_> {
         self.undo(crash)
     }
 
-    pub(crate) fn cut_power(&mut self, nodes: &[NodeId]) -> Step<FaultId> {
+    pub fn cut_power(&mut self, nodes: &[NodeId]) -> Step<FaultId> {
         let loss = draw_loss(&mut self.rng);
         self.log_stalls()?;
-        self.inject(&Fault::Power { victims: Victims::Nodes(nodes.to_vec()), loss })
+        self.inject(&Fault::power(Victims::Nodes(nodes.to_vec()), loss))
     }
 
     /// Makes syncs hang until they are released or the node loses power.
-    pub(crate) fn stall_syncs(&mut self, nodes: &[NodeId]) {
+    pub fn stall_syncs(&mut self, nodes: &[NodeId]) {
         for &node in nodes {
             self.cluster.hold_sync(node, Some(1));
             self.stalled.insert(node, self.run.session.now_ns());
         }
     }
 
-    pub(crate) fn release_syncs(&mut self) -> Step {
+    pub fn release_syncs(&mut self) -> Step {
         self.log_stalls()?;
         for &node in self.cluster.nodes() {
             self.cluster.hold_sync(node, None);
@@ -194,8 +190,8 @@ impl Context<'_> {
             }
             let name = format!("sync stall of {node}");
             let proof = "the node waited for a sync";
-            if self.kinds().contains(&sync_stall::KIND) {
-                self.log_at(node, &sync_stall::KIND, name, since_ns, proof)?;
+            if self.kinds().contains(FaultKind::SyncStall) {
+                self.log_at(node, FaultKind::SyncStall, name, since_ns, proof)?;
             } else {
                 // It only times a power loss, and the user asked for no such fault.
                 self.note(format!("{name}: {proof}"));
@@ -205,25 +201,12 @@ impl Context<'_> {
     }
 
     /// Logs a fault of the role under attack that began at `since_ns`, is verified, and ends now.
-    pub(crate) fn log(
-        &mut self,
-        kind: impl Into<&'static Kind>,
-        name: String,
-        since_ns: u64,
-        proof: &str,
-    ) -> Step {
+    pub fn log(&mut self, kind: FaultKind, name: String, since_ns: u64, proof: &str) -> Step {
         self.log_at(self.role().nodes[0], kind.into(), name, since_ns, proof)
     }
 
     /// Like [`Context::log`], for the role of `node`.
-    fn log_at(
-        &mut self,
-        node: NodeId,
-        kind: &'static Kind,
-        name: String,
-        since_ns: u64,
-        proof: &str,
-    ) -> Step {
+    fn log_at(&mut self, node: NodeId, kind: FaultKind, name: String, since_ns: u64, proof: &str) -> Step {
         let (fault, log) = (self.next_id().0, self.injector.log);
         let end = log.evidence((log.now_ns)(), proof);
         let start = Evidence { asked_ns: since_ns, applied_ns: since_ns, ..end.clone() };
@@ -235,11 +218,11 @@ impl Context<'_> {
 
     /// Delays every link by one [`HOP`] if packet faults are allowed, so that messages can be caught in
     /// flight.
-    pub(crate) fn slow_links(&mut self) -> Step {
+    pub fn slow_links(&mut self) -> Step {
         self.delay_links(HOP)
     }
 
-    pub(crate) fn delay_links(&mut self, delay: f64) -> Step {
+    pub fn delay_links(&mut self, delay: f64) -> Step {
         if !self.allows(FaultKind::Packets) {
             return Ok(());
         }
@@ -252,19 +235,19 @@ impl Context<'_> {
     }
 
     /// Returns whether the role under attack takes graceful stops, and has not ignored one.
-    pub(crate) fn can_stop(&self) -> bool {
-        let is_allowed = kill::KIND.graceful_form().is_some_and(|stop| self.kinds().contains(stop));
+    pub fn can_stop(&self) -> bool {
+        let is_allowed = FaultKind::Kill.graceful_form().is_some_and(|stop| self.kinds().contains(stop));
         is_allowed && !self.has_outlasted_grace(self.role())
     }
 
-    pub(crate) fn can_reset(&self) -> bool {
+    pub fn can_reset(&self) -> bool {
         self.cluster.nodes().len() > 1
             && self.allows(FaultKind::Packets)
             && self.cluster.lab().kind() == LabKind::Kernel
     }
 
     /// Resets the connections between a node and its peers, even on links that are blocked.
-    pub(crate) fn reset_connections(&mut self, node: NodeId) -> Step {
+    pub fn reset_connections(&mut self, node: NodeId) -> Step {
         let (mut links, since_ns) = (all_links(&self.cluster.all_nodes()), self.run.session.now_ns());
         links.retain(|link| link.from == node);
         match self.cluster.reset_connections(&links) {
@@ -278,7 +261,7 @@ impl Context<'_> {
     }
 
     /// Makes blocked links drop packets for the rest of the episode, if partitions are allowed.
-    pub(crate) fn prefer_drops(&mut self) {
+    pub fn prefer_drops(&mut self) {
         self.drops = self.allows(FaultKind::Partition);
     }
 
@@ -293,7 +276,7 @@ impl Context<'_> {
     }
 
     /// Blocks exactly the links that `is_blocked` selects. Newly blocked links close before any other opens.
-    pub(crate) fn block(&mut self, is_blocked: impl Fn(NodeId, NodeId) -> bool) -> Step {
+    pub fn block(&mut self, is_blocked: impl Fn(NodeId, NodeId) -> bool) -> Step {
         self.block_links(self.links_where(&self.linked_nodes(), is_blocked))
     }
 
@@ -304,7 +287,7 @@ impl Context<'_> {
     }
 
     /// Like [`Context::block`], for links of any role.
-    pub(crate) fn block_links(&mut self, links: BTreeSet<Link>) -> Step {
+    pub fn block_links(&mut self, links: BTreeSet<Link>) -> Step {
         if links == self.blocked.0 {
             return Ok(());
         }
@@ -313,13 +296,13 @@ impl Context<'_> {
             let sides = describe(&self.linked_nodes(), &links);
             let (kind, injection) = if self.drops {
                 (
-                    &partition::KIND,
+                    FaultKind::Partition,
                     partition::injection(Cut { name: format!("cut {sides}"), links: links.clone() }),
                 )
             } else {
                 let held = ImpairedLinks { name: format!("packets held: {sides}"), links: links.clone() };
                 (
-                    &packets::KIND,
+                    FaultKind::Packets,
                     packets::injection(held, Impairment { hold: true, ..Impairment::default() }, 0),
                 )
             };
@@ -331,7 +314,7 @@ impl Context<'_> {
         previous.map_or(Ok(()), |fault| self.undo(fault))
     }
 
-    pub(crate) fn count_deposed_reads(&mut self) {
+    pub fn count_deposed_reads(&mut self) {
         if let Some((node, before)) = self.deposed.take() {
             *self.run.coverage.locked().deposed_leader_reads.get_or_insert(0) +=
                 self.clients.reads_sent(node) - before;
@@ -340,7 +323,7 @@ impl Context<'_> {
 }
 
 /// Draws what a power loss does to unsynced data. Mostly it loses all.
-pub(crate) fn draw_loss(rng: &mut Pcg64Mcg) -> Loss {
+pub fn draw_loss(rng: &mut Pcg64Mcg) -> Loss {
     let seed = rng.random::<u32>().into();
     let torn = Loss { keep_percent: rng.random_range(20..=80), torn: Torn::Sector, seed };
     if rng.random_bool(0.4) { torn } else { Loss::ALL }

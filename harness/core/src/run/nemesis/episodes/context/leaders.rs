@@ -8,21 +8,21 @@ use crate::system::NodeView;
 
 /// The harness's knowledge of who leads.
 #[derive(Clone)]
-pub(crate) struct Leaders {
-    pub(crate) has_probe: bool,
+pub struct Leaders {
+    pub has_probe: bool,
     /// Whether several nodes led before the first fault, one for each shard.
-    pub(crate) is_sharded: bool,
+    pub is_sharded: bool,
     /// The nodes that led other shards when the episode began, with their terms.
-    pub(crate) others: BTreeMap<NodeId, u64>,
+    pub others: BTreeMap<NodeId, u64>,
     /// Without a probe: nodes whose loss has had no effect since the last failover.
-    pub(crate) followers: BTreeSet<NodeId>,
+    pub followers: BTreeSet<NodeId>,
     /// Whether the episode's leader is known to be one, rather than guessed.
-    pub(crate) is_certain: bool,
+    pub is_certain: bool,
 }
 
 impl Leaders {
     /// Returns what the probes show of each role.
-    pub(crate) fn of(cluster: &Cluster) -> Vec<Leaders> {
+    pub fn of(cluster: &Cluster) -> Vec<Leaders> {
         let views = cluster.views();
         let of_role = |index: usize| {
             let own = || views.values().filter(move |view| cluster.role_index(view.node) == index);
@@ -44,7 +44,7 @@ impl Leaders {
     }
 
     /// Returns whether the cluster has one leader, which a probe names.
-    pub(crate) fn is_single(&self) -> bool {
+    pub fn is_single(&self) -> bool {
         self.has_probe && self.others.is_empty()
     }
 }

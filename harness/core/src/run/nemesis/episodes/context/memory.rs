@@ -8,7 +8,7 @@ use crate::threads::Lock;
 
 impl Context<'_> {
     /// Takes the failover time from an earlier run with the same settings. A run of all episodes measures it anyway.
-    pub(crate) fn recall_failover(&mut self) {
+    pub fn recall_failover(&mut self) {
         if !self.failover.needs_measurement() || !self.run.spec.options.varies(Variation::Episodes) {
             return;
         }
@@ -18,7 +18,7 @@ impl Context<'_> {
         }
     }
 
-    pub(crate) fn remember_failover(&self) {
+    pub fn remember_failover(&self) {
         let Some(time_ms) = self.run.coverage.locked().failover_ms else { return };
         let key = self.timing_key();
         self.cluster.hub.with_own(|own| own.failovers_ms.insert(key, time_ms));

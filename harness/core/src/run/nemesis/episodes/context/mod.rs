@@ -79,7 +79,7 @@ impl<E: Into<ScheduleError>> From<E> for Halt {
 pub struct FaultId(pub(super) usize);
 
 /// Three parts of a cluster of odd size. Any two form a quorum, so an episode can treat them as three nodes.
-pub(crate) struct Sides {
+pub struct Sides {
     /// The leader and, in larger clusters, some followers.
     pub(super) leading: Vec<NodeId>,
     /// One follower.
@@ -89,7 +89,7 @@ pub(crate) struct Sides {
 
 /// The facts about one episode.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub struct Findings {
     /// The verified faults and the observations, in order.
     pub(super) evidence: Vec<String>,
     /// The first thing that the episode relied on and that did not happen.

@@ -13,20 +13,20 @@ use crate::plan::{KindSet, Settings};
 use crate::system::NodeRole;
 
 /// Returns the settings as a script sees them. They have only the families whose base kind it may inject.
-pub(crate) fn script_settings(settings: &Settings, kinds: KindSet) -> Settings {
+pub fn script_settings(settings: &Settings, kinds: KindSet) -> Settings {
     let mut narrowed = settings.clone();
-    narrowed.faults.retain(|family| kinds.can_inject(family.base()));
+    narrowed.faults.retain(|&family| kinds.can_inject(family));
     narrowed
 }
 
 /// Like [`script_settings`], for a script that attacks one role.
-pub(crate) fn settings_of(role: &NodeRole, settings: &Settings, kinds: KindSet) -> Settings {
+pub fn settings_of(role: &NodeRole, settings: &Settings, kinds: KindSet) -> Settings {
     let nodes = role.nodes.len().try_into().unwrap_or(settings.nodes);
     Settings { nodes, ..script_settings(settings, kinds.intersection(role.kinds())) }
 }
 
 /// Returns the position of the role whose failover time is the unit of all waits.
-pub(crate) fn timed_role(roles: &[NodeRole]) -> usize {
+pub fn timed_role(roles: &[NodeRole]) -> usize {
     let can_fail =
         |role: &NodeRole| ["kill", "pause", "partition", "packets"].iter().any(|kind| role.allows(kind));
     let failing_over =
@@ -36,33 +36,33 @@ pub(crate) fn timed_role(roles: &[NodeRole]) -> usize {
 
 impl<'a> Context<'a> {
     /// Returns the role under attack.
-    pub(crate) fn role(&self) -> &'a NodeRole {
+    pub fn role(&self) -> &'a NodeRole {
         &self.cluster.roles()[self.role_index]
     }
 
     /// Returns the kinds that may hit the role under attack.
-    pub(crate) fn kinds(&self) -> KindSet {
+    pub fn kinds(&self) -> KindSet {
         self.run.kinds_on(self.role())
     }
 
     /// Returns whether other roles connect to the role, and have no replica to turn to.
-    pub(crate) fn is_dependency(&self) -> bool {
+    pub fn is_dependency(&self) -> bool {
         !self.role().fails_over && self.cluster.traffic().serves_others(&self.nodes)
     }
 
     /// Returns whether the nodes under attack were seen to talk to another role, and never to each other.
-    pub(crate) fn talks_only_to_other_roles(&self) -> bool {
+    pub fn talks_only_to_other_roles(&self) -> bool {
         let (traffic, own) = (self.cluster.traffic(), &self.role().nodes);
         traffic.connects(own, self.cluster.nodes()) && !traffic.connects(own, own)
     }
 
     /// Returns whether a stop of one of a role's nodes has ended in SIGKILL.
-    pub(crate) fn has_outlasted_grace(&self, role: &NodeRole) -> bool {
+    pub fn has_outlasted_grace(&self, role: &NodeRole) -> bool {
         role.nodes.iter().any(|&node| self.cluster.has_outlasted_grace(node))
     }
 
     /// Runs `body` against the role at `index`. Any other than the timed role borrows that one's failover time.
-    pub(crate) fn with_role<T>(&mut self, index: usize, body: impl FnOnce(&mut Self) -> T) -> T {
+    pub fn with_role<T>(&mut self, index: usize, body: impl FnOnce(&mut Self) -> T) -> T {
         let timed = self.role_index;
         if index == timed {
             return body(self);
@@ -80,7 +80,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the links that `is_blocked` selects within the role, and those to other roles that follow from them.
-    pub(crate) fn links_where(
+    pub fn links_where(
         &self,
         nodes: &[NodeId],
         is_blocked: impl Fn(NodeId, NodeId) -> bool,

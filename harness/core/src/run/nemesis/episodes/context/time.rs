@@ -20,15 +20,15 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The terms on which the scheduler lets an episode run.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Allowance {
+pub struct Allowance {
     /// Whether it must end soon after the run's time at the latest.
-    pub(crate) must_fit: bool,
+    pub must_fit: bool,
     /// Whether it begins after the run's time, so that it must fit into the run's limit instead.
-    pub(crate) is_extension: bool,
+    pub is_extension: bool,
     /// The number of fault kinds and roles among which the time left is divided.
-    pub(crate) waiting_kinds: u32,
+    pub waiting_kinds: u32,
     /// The time that it took when its schedule was stored.
-    pub(crate) recorded: Duration,
+    pub recorded: Duration,
 }
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ pub(super) struct Clock {
 
 impl Allowance {
     /// Returns the part of the time `left` that each waiting kind gets, if any waits.
-    pub(crate) fn share(self, left: Duration) -> Option<Duration> {
+    pub fn share(self, left: Duration) -> Option<Duration> {
         left.checked_div(self.waiting_kinds)
     }
 }
@@ -71,17 +71,17 @@ impl Clock {
 
 impl Context<'_> {
     /// Returns the real time since the faults began.
-    pub(crate) fn elapsed(&self) -> Duration {
+    pub fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
 
     /// Reads the episodes' clock.
-    pub(crate) fn now(&self) -> Duration {
+    pub fn now(&self) -> Duration {
         self.clock.borrow_mut().read(self.elapsed(), || self.cluster.cpu_times())
     }
 
     /// Returns the time until the deadline.
-    pub(crate) fn time_left(&self) -> Duration {
+    pub fn time_left(&self) -> Duration {
         let left = self.deadline.at.saturating_sub(self.now());
         // A run without any fault would decide nothing, so the end of its time does not prevent the first.
         let latest = self.deadline.latest.filter(|_| !self.injected.is_empty());
@@ -94,29 +94,29 @@ impl Context<'_> {
     }
 
     /// Returns whether this many failover times fit before the deadline.
-    pub(crate) fn has_time_for(&self, time: f64) -> bool {
+    pub fn has_time_for(&self, time: f64) -> bool {
         self.failover().mul_f64(time) <= self.time_left()
     }
 
     /// Sets the deadline to `time` from now, as far as the run's time allows.
-    pub(crate) fn allow(&mut self, time: Duration) {
+    pub fn allow(&mut self, time: Duration) {
         let end = if self.allowance.is_extension { self.run.time_limit() } else { self.run.time() };
         let latest = self.allowance.must_fit.then(|| end + self.run.time_scale() / OVERRUN_DIVISOR);
         self.deadline = Deadline { at: self.now() + time, latest };
     }
 
     /// Like [`Context::allow`], for a wait that the run's time does not limit.
-    pub(crate) fn allow_overrun(&mut self, time: Duration) {
+    pub fn allow_overrun(&mut self, time: Duration) {
         self.deadline = Deadline { at: self.now() + time, latest: None };
     }
 
     /// Like [`Context::allow`], for a wait that is followed by the rest of the episode.
-    pub(crate) fn extend(&mut self, time: Duration) {
+    pub fn extend(&mut self, time: Duration) {
         self.allow(time + self.time_left());
     }
 
     /// Gives the episode a whole budget, which is shorter while fault kinds wait for their first turn.
-    pub(crate) fn renew(&mut self) {
+    pub fn renew(&mut self) {
         let unit = self.failover();
         let usual =
             (unit * BUDGET.0 + BUDGET.1).min((self.run.time_scale() / 4).max(BUDGET_MIN).max(3 * unit));
@@ -134,7 +134,7 @@ impl Context<'_> {
     }
 
     /// Returns the time that is left for each of the fault kinds that are waiting, if any are.
-    pub(crate) fn share(&self) -> Option<Duration> {
+    pub fn share(&self) -> Option<Duration> {
         self.allowance.share(self.run.time().saturating_sub(self.elapsed()))
     }
 }

@@ -16,9 +16,9 @@ use crate::threads::Lock;
 use crate::workload::Effect;
 
 const POLLS_PER_FAILOVER: u32 = 50;
-pub(crate) const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+pub const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// How often a wait looks at the trap.
-pub(crate) const TRAP_INTERVAL: Duration = Duration::from_millis(1);
+pub const TRAP_INTERVAL: Duration = Duration::from_millis(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Failover times after which a node whose loss has had no effect counts as a follower.
 const QUIET_MAX: f64 = 1.5;
@@ -38,7 +38,7 @@ struct Successor {
 }
 
 impl Context<'_> {
-    pub(crate) fn failover(&self) -> Duration {
+    pub fn failover(&self) -> Duration {
         self.failover.unit()
     }
 
@@ -47,7 +47,7 @@ impl Context<'_> {
         self.sleep(self.failover().mul_f64(time * self.conditions.stretch()))
     }
 
-    pub(crate) fn sleep(&self, time: Duration) -> Step {
+    pub fn sleep(&self, time: Duration) -> Step {
         let until = Instant::now() + time;
         loop {
             if self.trap.as_ref().is_some_and(|trap| !trap.hits().is_empty()) {
@@ -72,17 +72,17 @@ impl Context<'_> {
     }
 
     /// Lets the faults last for this many failover times, but leaves time for the steps after it.
-    pub(crate) fn linger(&self, time: f64) -> Step {
+    pub fn linger(&self, time: f64) -> Step {
         self.sleep(self.failover().mul_f64(time).min(self.time_left() / 2))
     }
 
-    pub(crate) fn wait_up_to(&mut self, time: f64) -> Step {
+    pub fn wait_up_to(&mut self, time: f64) -> Step {
         let time = self.rng.random_range(0.0..time);
         self.wait(time)
     }
 
     /// Polls a condition. The caller says what is missing if it does not come true.
-    pub(crate) fn until<T>(&self, limit: f64, mut condition: impl FnMut() -> Option<T>) -> Step<T> {
+    pub fn until<T>(&self, limit: f64, mut condition: impl FnMut() -> Option<T>) -> Step<T> {
         let deadline = self.now() + self.failover().mul_f64(limit);
         loop {
             if let Some(found) = condition() {
@@ -96,7 +96,7 @@ impl Context<'_> {
     }
 
     /// Like [`Context::until`], for a condition that need not come true. It leaves time for the steps after it.
-    pub(crate) fn wait_at_most(&self, limit: f64, mut condition: impl FnMut() -> bool) -> Step {
+    pub fn wait_at_most(&self, limit: f64, mut condition: impl FnMut() -> bool) -> Step {
         let left = self.time_left().div_duration_f64(self.failover());
         self.until(limit.min(left / 2.0), || condition().then_some(())).or_else(|_| self.wait(0.0))
     }
@@ -120,7 +120,7 @@ impl Context<'_> {
     }
 
     /// Like [`Context::serve`], for an episode whose goal needs at least one of these writes.
-    pub(crate) fn commit(&self, writes: u64) -> Step {
+    pub fn commit(&self, writes: u64) -> Step {
         let before = self.clients.writes();
         self.serve(writes)?;
         match self.clients.writes() - before {
@@ -131,7 +131,7 @@ impl Context<'_> {
     }
 
     /// Probes a node. The invariant monitor sees the answer too.
-    pub(crate) fn view(&self, node: NodeId) -> Option<GroupView> {
+    pub fn view(&self, node: NodeId) -> Option<GroupView> {
         // A node whose call is held may not answer, and its fault is due.
         let can_answer = || self.is_up(node) && self.cluster.hub.held(node).is_none();
         let address = self.cluster.address(node).filter(|_| self.leaders.has_probe && can_answer())?;
@@ -141,23 +141,23 @@ impl Context<'_> {
         view.groups.into_iter().find(|replica| replica.group == self.group)
     }
 
-    pub(crate) fn term(&self, node: NodeId) -> u64 {
+    pub fn term(&self, node: NodeId) -> u64 {
         self.view(node).map_or(0, |view| view.term)
     }
 
-    pub(crate) fn applied(&self, node: NodeId) -> Option<u64> {
+    pub fn applied(&self, node: NodeId) -> Option<u64> {
         self.cluster.gauge(node, Gauge::Applied).or_else(|| Some(self.view(node)?.applied))
     }
 
     /// Lets these nodes apply what the most advanced of them has applied.
-    pub(crate) fn catch_up(&self, nodes: &[NodeId]) -> Step {
+    pub fn catch_up(&self, nodes: &[NodeId]) -> Step {
         let applied = || nodes.iter().map(|&node| self.applied(node));
         let target = applied().max().flatten();
         self.wait_at_most(TIMEOUT_FAILOVERS, || applied().min().flatten() >= target)
     }
 
     /// Finds the leader that the episode attacks. Of several, that is the first in the episode's order of nodes.
-    pub(crate) fn choose_leader(&mut self) -> Step {
+    pub fn choose_leader(&mut self) -> Step {
         self.leaders.others.clear();
         if !self.leaders.has_probe && !self.role().serves_clients {
             self.leader = self.nodes[0];
@@ -227,7 +227,7 @@ impl Context<'_> {
     }
 
     /// Like [`Context::elected`], for an election that a correct system may refuse.
-    pub(crate) fn elected_within(&self, limit: f64, nodes: &[NodeId]) -> Step<NodeId> {
+    pub fn elected_within(&self, limit: f64, nodes: &[NodeId]) -> Step<NodeId> {
         self.successor(QUIET_MAX.min(limit), limit, nodes).map(|it| it.node)
     }
 
@@ -239,12 +239,12 @@ impl Context<'_> {
     }
 
     /// Waits for a new leader's first commit or, without a probe, its first acknowledgement.
-    pub(crate) fn first_commit(&self, leader: NodeId) -> Step {
+    pub fn first_commit(&self, leader: NodeId) -> Step {
         self.commit_within(self.timeout_failovers(), leader)
     }
 
     /// Like [`Context::first_commit`], for at most this many failover times.
-    pub(crate) fn commit_within(&self, limit: f64, leader: NodeId) -> Step {
+    pub fn commit_within(&self, limit: f64, leader: NodeId) -> Step {
         let progress = || (self.applied(leader), self.clients.writes_acknowledged(leader));
         let (mut index, writes) = progress();
         let has_advanced = || {
@@ -260,7 +260,7 @@ impl Context<'_> {
     }
 
     /// Lets clients send reads to the leader that was replaced, for this many failover times.
-    pub(crate) fn read_at_deposed(&self, time: f64) -> Step {
+    pub fn read_at_deposed(&self, time: f64) -> Step {
         self.wait(time)?;
         let (node, before) = self.last_deposed.ok_or(Halt::NotReached)?;
         match self.clients.reads_sent(node) - before {
@@ -271,7 +271,7 @@ impl Context<'_> {
     }
 
     /// Waits for one of `nodes` to campaign in a term after `term`.
-    pub(crate) fn candidate(&self, nodes: &[NodeId], term: u64) -> Step<NodeId> {
+    pub fn candidate(&self, nodes: &[NodeId], term: u64) -> Step<NodeId> {
         let found = self
             .until(self.timeout_failovers(), || nodes.iter().copied().find(|&node| self.term(node) > term));
         let candidate =
@@ -281,7 +281,7 @@ impl Context<'_> {
     }
 
     /// Waits until one of `nodes` has replaced `old` as leader and has served some writes.
-    pub(crate) fn replaced(&mut self, old: NodeId, nodes: &[NodeId]) -> Step<NodeId> {
+    pub fn replaced(&mut self, old: NodeId, nodes: &[NodeId]) -> Step<NodeId> {
         let successor = self
             .successor(QUIET_MAX, self.timeout_failovers(), nodes)
             .map_err(|_| self.no_successor(nodes))?;
@@ -290,12 +290,7 @@ impl Context<'_> {
 
     /// Like [`Context::replaced`] for the episode's leader, which fell silent at `since`, and times the failover.
     /// While the failover time is unknown, this waits far longer. A time that `is_rough` does not end the search.
-    pub(crate) fn measure_failover(
-        &mut self,
-        since: Instant,
-        nodes: &[NodeId],
-        is_rough: bool,
-    ) -> Step<NodeId> {
+    pub fn measure_failover(&mut self, since: Instant, nodes: &[NodeId], is_rough: bool) -> Step<NodeId> {
         // The clients may not notice a failover that closed connections set off, so that proves nothing.
         let is_conclusive = !is_rough || self.leaders.is_certain;
         let needs_measurement = self.failover.needs_measurement() && is_conclusive;
@@ -402,7 +397,7 @@ impl Context<'_> {
         Ok(successor)
     }
 
-    pub(crate) fn timeout_failovers(&self) -> f64 {
+    pub fn timeout_failovers(&self) -> f64 {
         let starting = self.slow_start().saturating_sub(self.cluster.since_last_start());
         TIMEOUT_FAILOVERS.max((self.timer(TIMEOUT_MIN) + starting).div_duration_f64(self.failover()))
     }
@@ -413,7 +408,7 @@ impl Context<'_> {
     }
 
     /// Returns those of `nodes` that claim to lead, with their terms.
-    pub(crate) fn claims(&self, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {
+    pub fn claims(&self, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {
         let claim = |&node: &NodeId| self.view(node).filter(|view| view.leads).map(|view| (node, view.term));
         nodes.iter().filter_map(claim).collect()
     }

@@ -12,7 +12,7 @@ use crate::artifacts::Event;
 use crate::cluster::{Action, NotVerified};
 use crate::exit::Cause;
 use crate::node_id::NodeId;
-use crate::plan::{FaultKind, PLAN_VERSION, Plan, PlannedFault};
+use crate::plan::{Entry, FaultKind, Plan};
 use crate::problem::{Problem, ProblemKind};
 use crate::run::nemesis::action_error::ScheduleError;
 use crate::run::nemesis::active::ActiveFaults;
@@ -26,7 +26,7 @@ const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Asks a leader in the minority for changes that would give it a quorum, then completes one change for real.
-pub(crate) fn reconfigure(cx: &mut Context<'_>) -> Step {
+pub fn reconfigure(cx: &mut Context<'_>) -> Step {
     if !cx.capabilities.admits_spares {
         cx.run.audit.iter().for_each(|audit| audit.suspend());
         return replace_member(cx);
@@ -35,7 +35,7 @@ pub(crate) fn reconfigure(cx: &mut Context<'_>) -> Step {
 }
 
 /// Starts the spare node, lets `body` change the members, and restores them.
-pub(crate) fn with_spare(cx: &mut Context<'_>, body: fn(&mut Context<'_>) -> Step) -> Step {
+pub fn with_spare(cx: &mut Context<'_>, body: fn(&mut Context<'_>) -> Step) -> Step {
     cx.run.audit.iter().for_each(|audit| audit.begin_membership_change());
     let spare = cx.run.spec.settings().spare();
     if let Some(node) = spare {
@@ -55,7 +55,7 @@ pub(crate) fn with_spare(cx: &mut Context<'_>, body: fn(&mut Context<'_>) -> Ste
 /// Removes a running node, restarts one of the others, and adds the node again with an empty data directory. Once
 /// begun, the change is completed even if the run is ending.
 fn replace_member(cx: &mut Context<'_>) -> Step {
-    let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
+    let admin = cx.cluster.system().admin().ok_or(Halt::NotReached)?;
     let node = if cx.coin() { cx.leader } else { cx.sides().pivot[0] };
     let node = cx.cluster.corrupted().unwrap_or(node);
     let deadline = cx.run.stall_limit(cx.cluster).max(cx.capabilities.start_timeout);
@@ -114,7 +114,7 @@ fn require_again(cx: &mut Context<'_>, name: &str, mut request: impl FnMut() -> 
 }
 
 /// Runs a maintenance action while a follower lags, and then again on a node that crashes meanwhile.
-pub(crate) fn action(cx: &mut Context<'_>) -> Step {
+pub fn action(cx: &mut Context<'_>) -> Step {
     // A system may refuse an action while another is running.
     cx.run.suspends_actions.store(true, Ordering::Relaxed);
     let outcome = action_with_crash(cx);
@@ -154,8 +154,8 @@ fn action_with_crash(cx: &mut Context<'_>) -> Step {
 type Request<'a> = Box<dyn Fn(&Contact) -> Result<(), String> + Sync + 'a>;
 
 /// Draws a change of the members. Returns its node, whether that is added, and the request.
-pub(crate) fn draw_change<'a>(cx: &mut Context<'a>) -> Step<(NodeId, bool, Request<'a>)> {
-    let (admin, group) = (cx.cluster.system().steward().ok_or(Halt::NotReached)?, cx.group);
+pub fn draw_change<'a>(cx: &mut Context<'a>) -> Step<(NodeId, bool, Request<'a>)> {
+    let (admin, group) = (cx.cluster.system().admin().ok_or(Halt::NotReached)?, cx.group);
     let (subject, adds) = match cx.run.spec.settings().spare() {
         Some(node) if cx.coin() => (node, true),
         _ => (cx.sides().pivot[0], false),
@@ -215,8 +215,8 @@ fn change_members(cx: &mut Context<'_>) -> Step {
 }
 
 /// Transfers leadership, and keeps the old leader from hearing the result.
-pub(crate) fn transfer(cx: &mut Context<'_>) -> Step {
-    let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
+pub fn transfer(cx: &mut Context<'_>) -> Step {
+    let admin = cx.cluster.system().admin().ok_or(Halt::NotReached)?;
     let (old, followers, group) = (cx.leader, cx.others(&[cx.leader]), cx.group);
     let (term, contact, since_ns) = (cx.term(old), contact(cx, 2.0), cx.run.session.now_ns());
     // Quick enough that the successor serves before the old leader times out.
@@ -249,15 +249,15 @@ pub(crate) fn transfer(cx: &mut Context<'_>) -> Step {
 }
 
 /// Heals the cluster, and requires that it can transfer the leadership.
-pub(crate) fn require_transfer(cx: &mut Context<'_>, to: NodeId) -> Step {
+pub fn require_transfer(cx: &mut Context<'_>, to: NodeId) -> Step {
     let (admin, group, contact) =
-        (cx.cluster.system().steward().ok_or(Halt::NotReached)?, cx.group, contact(cx, 2.0));
+        (cx.cluster.system().admin().ok_or(Halt::NotReached)?, cx.group, contact(cx, 2.0));
     let contact = Contact { deadline: contact.deadline.max(TRANSFER_TIMEOUT_MIN), ..contact };
     require_again(cx, "a leadership transfer", || admin.transfer(&contact, group, to))
 }
 
 /// Moves shards while clients retry old writes, and removes a leader or restarts everything midway.
-pub(crate) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
+pub fn interrupt_migration(cx: &mut Context<'_>) -> Step {
     let shards = cx.run.spec.settings().shards;
     let first = cx.rng.random_range(0..shards);
     cx.clients.lose_replies(true);
@@ -284,7 +284,7 @@ pub(crate) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
 }
 
 /// Requires that migrations which began at `since_ns` finish in the healed cluster.
-pub(crate) fn settle(cx: &mut Context<'_>, moves: Vec<Moving>, since_ns: u64) -> Step {
+pub fn settle(cx: &mut Context<'_>, moves: Vec<Moving>, since_ns: u64) -> Step {
     // The faults are over, so this wait is recovery, and the run's time does not limit it.
     cx.allow_overrun(FINISH_TIMEOUT * 5);
     cx.group = 0;
@@ -307,20 +307,19 @@ pub(crate) fn settle(cx: &mut Context<'_>, moves: Vec<Moving>, since_ns: u64) ->
 }
 
 /// Runs one admin fault of the uniform strategy.
-pub(crate) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
+pub fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
     let for_ms = cx.failover().as_millis().try_into().expect("the failover time is bounded");
-    let faults = vec![PlannedFault { at_ms: 0, for_ms, anchor: None, fault: cx.sample(kind) }];
+    let faults = vec![Entry::timed(0, for_ms, cx.sample(kind))];
     let session = &cx.run.session;
-    let plan =
-        Plan { version: PLAN_VERSION, scenario: None, settings: session.plan.settings.clone(), faults };
+    let plan = Plan::of(session.plan.settings.clone(), faults);
     let changes = Changes {
         plan: &plan,
-        stage: cx.cluster,
+        target: cx.cluster,
         events: &session.events,
         now_ns: &|| session.now_ns(),
-        trouble: &ActiveFaults::default(),
+        active_faults: &ActiveFaults::default(),
         start: Instant::now(),
-        calm: CHANGE_TIMEOUT,
+        timeout: CHANGE_TIMEOUT,
         stop: session.stop,
     };
     let id = cx.next_id().0;
@@ -341,7 +340,7 @@ pub(crate) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
     Ok(())
 }
 
-pub(crate) fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
+pub fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
     Contact { members: cx.cluster.lab().members(), deadline: cx.failover().mul_f64(failovers) }
 }
 

@@ -27,7 +27,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// An idempotent request to the admin API, which returns its evidence.
 type Change<'a> = &'a (dyn Fn(&Contact) -> Result<String, String> + Sync);
 
-pub(crate) fn grow(cx: &mut Context<'_>) -> Step {
+pub fn grow(cx: &mut Context<'_>) -> Step {
     let settings = cx.run.spec.settings();
     if !cx.capabilities.creates_groups || settings.spare().is_none() || settings.shards <= settings.groups {
         return Err(
@@ -38,7 +38,7 @@ pub(crate) fn grow(cx: &mut Context<'_>) -> Step {
 }
 
 fn grow_and_shrink(cx: &mut Context<'_>) -> Step {
-    let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
+    let admin = cx.cluster.system().admin().ok_or(Halt::NotReached)?;
     let spare = cx.run.spec.settings().spare().ok_or(Halt::NotReached)?;
     let group = cx.run.spec.settings().groups + 1;
     // The new group keeps one copy of its data.

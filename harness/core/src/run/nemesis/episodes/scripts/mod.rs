@@ -15,8 +15,7 @@ use crate::plan::FaultKind::{
     self, Clocks, Damage, Disk, JoinLeave, Kill, KillMover, Members, MoveShards, Packets, Partition, Pause,
     Power, Resources, Transfer,
 };
-use crate::plan::faults::sync_stall;
-use crate::plan::{Kind, Settings};
+use crate::plan::Settings;
 
 /// A sequence of faults. It starts from a serving cluster, and the cluster is healed when it returns.
 ///
@@ -45,15 +44,15 @@ pub trait Nemesis: Send + Sync {
     fn run(&self, context: &mut Context<'_>) -> Step;
 }
 
-pub(crate) struct Episode {
+pub struct Episode {
     pub(super) name: &'static str,
     weight: usize,
     nodes_min: u32,
     needs: &'static [&'static [FaultKind]],
     /// The kind that it exists to inject, if `needs` cannot name that.
-    pub(super) own_kind: Option<&'static Kind>,
+    pub(super) own_kind: Option<FaultKind>,
     /// Such a kind that it only uses on the way to its goal.
-    pub(super) helper_kind: Option<&'static Kind>,
+    pub(super) helper_kind: Option<FaultKind>,
     run: fn(&mut Context<'_>) -> Step,
 }
 
@@ -69,7 +68,7 @@ pub(super) const SCRIPTS: &[Episode] = &[
     episode("stale-candidate", 1, 3, &[LINKS, CRASHES], elections::stale_candidate),
     episode("figure-8", 1, 3, &[&[Packets]], replication::figure_8),
     episode("swap-quorum", 1, 3, &[LINKS], replication::swap_quorum),
-    episode("late-acks", 1, 3, &[&[Packets], &[Disk]], replication::late_acks).using(&sync_stall::KIND),
+    episode("late-acks", 1, 3, &[&[Packets], &[Disk]], replication::late_acks).using(FaultKind::SyncStall),
     episode("late-appends", 1, 3, &[&[Packets]], replication::late_appends),
     episode(LAGGING_FOLLOWER, 1, 3, &[&[Kill, Partition]], replication::lagging_follower),
     episode("interrupt-catch-up", 1, 3, &[&[Packets], CRASHES], replication::interrupt_catch_up),
@@ -103,11 +102,11 @@ pub(super) const fn episode(
 }
 
 impl Episode {
-    pub(super) const fn injecting(self, kind: &'static Kind) -> Episode {
+    pub(super) const fn injecting(self, kind: FaultKind) -> Episode {
         Episode { own_kind: Some(kind), ..self }
     }
 
-    const fn using(self, kind: &'static Kind) -> Episode {
+    const fn using(self, kind: FaultKind) -> Episode {
         Episode { helper_kind: Some(kind), ..self }
     }
 }

@@ -7,9 +7,9 @@ use crate::lab::clocks::ClockFault;
 use crate::plan::{Fault, FaultKind, Victims};
 
 /// Pauses the leader past an election, and resumes it with requests waiting and its links blocked.
-pub(crate) fn paused_leader(cx: &mut Context<'_>) -> Step {
+pub fn paused_leader(cx: &mut Context<'_>) -> Step {
     let (old, followers, since) = (cx.leader, cx.others(&[cx.leader]), Instant::now());
-    let pause = cx.inject(&Fault::Pause { victims: Victims::Nodes(vec![old]) })?;
+    let pause = cx.inject(&Fault::pause(Victims::Nodes(vec![old])))?;
     if followers.len() < 2 {
         return cx.wait(1.0);
     }
@@ -25,7 +25,7 @@ pub(crate) fn paused_leader(cx: &mut Context<'_>) -> Step {
 }
 
 /// Restarts the followers of an isolated leader. They forget it, and may elect another before it steps down.
-pub(crate) fn restart_followers(cx: &mut Context<'_>) -> Step {
+pub fn restart_followers(cx: &mut Context<'_>) -> Step {
     let minority = cx.sides().leading;
     let majority = cx.others(&minority);
     cx.isolate(&minority)?;
@@ -35,12 +35,12 @@ pub(crate) fn restart_followers(cx: &mut Context<'_>) -> Step {
 }
 
 /// Holds back the clock of an isolated leader, so that neither its lease nor its quorum check expires.
-pub(crate) fn slow_clock(cx: &mut Context<'_>) -> Step {
+pub fn slow_clock(cx: &mut Context<'_>) -> Step {
     let (old, minority) = (cx.leader, cx.sides().leading);
     let can_replace = cx.can_split() && cx.failover.is_possible();
-    let clock_fault = match cx.sample(FaultKind::Clocks) {
+    let clock_fault = match cx.sample(FaultKind::Clocks).parameters() {
         _ if cx.cluster.system().assumes_bounded_drift() => ClockFault::Jump { ms: -3_600_000 },
-        Fault::Clocks { wrong: clock_fault, .. } if !can_replace => clock_fault,
+        Some(&clock_fault) if !can_replace => clock_fault,
         _ => ClockFault::Pace { percent: if cx.conditions.stops_clock { 0 } else { 10 } },
     };
     let fault = Fault::clocks(Victims::Nodes(vec![old]), clock_fault);
@@ -56,7 +56,7 @@ pub(crate) fn slow_clock(cx: &mut Context<'_>) -> Step {
 }
 
 /// Confirms a paused leader's leadership with replies that were sent before it was replaced.
-pub(crate) fn late_confirmation(cx: &mut Context<'_>) -> Step {
+pub fn late_confirmation(cx: &mut Context<'_>) -> Step {
     let (old, followers) = (cx.leader, cx.others(&[cx.leader]));
     let late = &followers[..cx.nodes.len() / 2];
     // A late reply confirms only the first batch of reads, so that batch must follow the new leader's writes.
@@ -64,7 +64,7 @@ pub(crate) fn late_confirmation(cx: &mut Context<'_>) -> Step {
     cx.block(|from, to| from == old && late.contains(&to))?;
     late.iter().for_each(|&node| cx.clients.burst(node));
     cx.wait(0.15)?;
-    let pause = cx.inject(&Fault::Pause { victims: Victims::Nodes(vec![old]) })?;
+    let pause = cx.inject(&Fault::pause(Victims::Nodes(vec![old])))?;
     cx.isolate(&[old])?;
     // Long enough for the followers to retry their requests, and too short for an election.
     cx.wait(0.45)?;

@@ -13,12 +13,11 @@ use super::super::context::{Context, Step};
 use super::general::{any_node, degrade};
 use super::{Episode, episode};
 use crate::lab::all_links;
-use crate::plan::faults::stop;
 use crate::plan::{Fault, FaultKind, Victims};
 
 /// The episodes of a default plan that stop nodes gracefully, besides that of the kind itself.
-pub(crate) const DEPLOYS: &[Episode] =
-    &[episode(ROLLING_RESTART, 1, 2, &[], rolling_restart).injecting(&stop::KIND)];
+pub const DEPLOYS: &[Episode] =
+    &[episode(ROLLING_RESTART, 1, 2, &[], rolling_restart).injecting(FaultKind::Stop)];
 
 /// The range of a long outage on the nodes' clocks. Client libraries give up after seconds to minutes.
 const OUTAGE: std::ops::Range<Duration> = Duration::from_secs(2)..Duration::from_secs(300);
@@ -38,7 +37,7 @@ enum OutageKind {
 }
 
 /// Takes a node or a whole role away for long. Sessions, leases and retries have longer timeouts than elections.
-pub(crate) fn long_outage(cx: &mut Context<'_>) -> Step {
+pub fn long_outage(cx: &mut Context<'_>) -> Step {
     let (speed, mut fraction) = (cx.cluster.speed, cx.rng.random::<f64>());
     // A longer outage also outlasts the retries that a shorter one does, and other episodes have short ones.
     if cx.is_dependency() {
@@ -50,9 +49,9 @@ pub(crate) fn long_outage(cx: &mut Context<'_>) -> Step {
     let victims = Victims::Nodes(if is_whole_role { cx.nodes.clone() } else { vec![node] });
     cx.prefer_drops();
     match outage_kinds(cx).choose(&mut cx.rng) {
-        Some(OutageKind::Kill) => cx.inject(&Fault::Kill { victims }).map(drop)?,
-        Some(OutageKind::Stop) => cx.inject_typed(&stop::of(victims)).map(drop)?,
-        Some(OutageKind::Pause) => cx.inject(&Fault::Pause { victims }).map(drop)?,
+        Some(OutageKind::Kill) => cx.inject(&Fault::kill(victims)).map(drop)?,
+        Some(OutageKind::Stop) => cx.inject(&Fault::stop(victims)).map(drop)?,
+        Some(OutageKind::Pause) => cx.inject(&Fault::pause(victims)).map(drop)?,
         Some(OutageKind::Partition) | None => cx.isolate(&[node])?,
     }
     if cx.is_dependency() {
@@ -73,7 +72,7 @@ pub(crate) fn long_outage(cx: &mut Context<'_>) -> Step {
 }
 
 /// Cuts the role's leader, one of its nodes or all of them from a role that they talk to, in one direction or in both.
-pub(crate) fn cut_roles(cx: &mut Context<'_>) -> Step {
+pub fn cut_roles(cx: &mut Context<'_>) -> Step {
     cx.serve(10)?;
     cx.cluster.observe_traffic();
     let traffic = cx.cluster.traffic();
@@ -105,7 +104,7 @@ pub(crate) fn cut_roles(cx: &mut Context<'_>) -> Step {
 }
 
 /// Partitions the nodes of the role, unless they talk only to other roles.
-pub(crate) fn partition(cx: &mut Context<'_>) -> Step {
+pub fn partition(cx: &mut Context<'_>) -> Step {
     if cx.talks_only_to_other_roles() { cut_roles(cx) } else { degrade(cx, FaultKind::Partition) }
 }
 
@@ -113,7 +112,7 @@ pub(crate) fn partition(cx: &mut Context<'_>) -> Step {
 fn rolling_restart(cx: &mut Context<'_>) -> Step {
     for node in cx.nodes.clone() {
         cx.serve(5)?;
-        let fault = cx.inject_typed(&stop::of(Victims::Nodes(vec![node])))?;
+        let fault = cx.inject(&Fault::stop(Victims::Nodes(vec![node])))?;
         cx.undo(fault)?;
         // A deploy that is in a hurry goes on anyway.
         if cx.has_recovered(node) {

@@ -10,12 +10,11 @@ use crate::cluster::Action;
 use crate::exit::Cause;
 use crate::lab::disk::DiskFault;
 use crate::node_id::NodeId;
-use crate::plan::faults::rollback;
 use crate::plan::{Fault, FaultKind, Victims};
 use crate::run::nemesis::action_error::ScheduleError;
 
 /// Cuts the power while syncs hang. A write that was acknowledged meanwhile is lost.
-pub(crate) fn power_after_ack(cx: &mut Context<'_>) -> Step {
+pub fn power_after_ack(cx: &mut Context<'_>) -> Step {
     if !cx.can_split() {
         cx.commit(5)?;
         return lose_unsynced(cx, &cx.nodes.clone());
@@ -24,10 +23,10 @@ pub(crate) fn power_after_ack(cx: &mut Context<'_>) -> Step {
 }
 
 /// Restarts the whole cluster twice, the second time soon after recovery, while clients retry old writes.
-pub(crate) fn restart_all(cx: &mut Context<'_>) -> Step {
+pub fn restart_all(cx: &mut Context<'_>) -> Step {
     // Another role takes part if it allows the same crashes.
     let allows = |&node: &NodeId, kind: FaultKind| {
-        !cx.allows(kind) || cx.run.kinds_on(cx.cluster.role_of(node)).can_inject(kind.base())
+        !cx.allows(kind) || cx.run.kinds_on(cx.cluster.role_of(node)).can_inject(kind)
     };
     let nodes = cx.cluster.nodes().iter().copied();
     let nodes =
@@ -38,7 +37,7 @@ pub(crate) fn restart_all(cx: &mut Context<'_>) -> Step {
         // After a kill, recovery reads data that is in the page cache and not on the disk.
         cx.stall_syncs(&nodes);
         cx.wait(0.1)?;
-        let kill = cx.inject(&Fault::Kill { victims: Victims::Nodes(nodes.clone()) })?;
+        let kill = cx.inject(&Fault::kill(Victims::Nodes(nodes.clone())))?;
         cx.release_syncs()?;
         cx.undo(kill)?;
     } else {
@@ -49,7 +48,7 @@ pub(crate) fn restart_all(cx: &mut Context<'_>) -> Step {
 }
 
 /// Fills a disk or fails its syncs, or both in turn, and then cuts the power in case the node carried on.
-pub(crate) fn disk_error(cx: &mut Context<'_>) -> Step {
+pub fn disk_error(cx: &mut Context<'_>) -> Step {
     on_bare_quorum(cx, None, |cx, victim| {
         let fault = |disk_fault| Fault::disk(Victims::Nodes(vec![victim]), disk_fault);
         let fill = |cx: &mut Context<'_>| {
@@ -87,7 +86,7 @@ fn end_disk_fault(cx: &mut Context<'_>, victim: NodeId, fault: FaultId) -> Step 
 }
 
 /// Corrupts one class of files of one replica. A correct system waits for an intact copy.
-pub(crate) fn corrupt_replica(cx: &mut Context<'_>) -> Step {
+pub fn corrupt_replica(cx: &mut Context<'_>) -> Step {
     // A second node with corrupted files would exceed what replication can hide.
     on_bare_quorum(cx, cx.cluster.corrupted(), |cx, victim| {
         let fault = cx.sample(FaultKind::Damage).with_victims(Victims::Nodes(vec![victim]));
@@ -122,9 +121,9 @@ fn least_damaged(cx: &Context<'_>, node: NodeId) -> Option<String> {
 
 /// Puts one node's older files back, as an operator with a stale backup would. The node has then forgotten writes
 /// that it acknowledged, and must not take part in a quorum as if it had them.
-pub(crate) fn rollback(cx: &mut Context<'_>) -> Step {
+pub fn rollback(cx: &mut Context<'_>) -> Step {
     let Sides { pivot, rest, .. } = cx.sides();
-    let (victim, kill) = (pivot[0], Fault::Kill { victims: Victims::Nodes(pivot.clone()) });
+    let (victim, kill) = (pivot[0], Fault::kill(Victims::Nodes(pivot.clone())));
     cx.run.audit.iter().for_each(|audit| audit.suspend());
     let down = cx.inject(&kill)?;
     cx.cluster.back_up(victim).map_err(|error| failed(victim, &error))?;
@@ -143,7 +142,7 @@ pub(crate) fn rollback(cx: &mut Context<'_>) -> Step {
         .map_err(|reason| ScheduleError::new(Cause::SetUp, kill.to_string(), reason))?;
     let proof = cx.cluster.roll_back(victim).map_err(|error| failed(victim, &error))?;
     let name = format!("put older files of {victim} back");
-    cx.log(&rollback::KIND, name, since_ns, &proof)?;
+    cx.log(FaultKind::Rollback, name, since_ns, &proof)?;
     let mut has_taken_part = false;
     let outcome = rely_on(cx, victim, &[rest, pivot].concat(), &mut has_taken_part);
     if !(has_taken_part && cx.is_up(victim)) {
@@ -175,14 +174,14 @@ fn failed(node: NodeId, error: &anyhow::Error) -> ScheduleError {
 }
 
 /// The outcome of [`bare_quorum`].
-pub(crate) struct BareQuorum {
-    pub(crate) victim: NodeId,
+pub struct BareQuorum {
+    pub victim: NodeId,
     /// The victim and the nodes that lack the latest writes. Empty if the cluster cannot be split.
-    pub(crate) next: Vec<NodeId>,
+    pub next: Vec<NodeId>,
 }
 
 /// Commits writes on a bare quorum that has `victim`, or else the leader or one of its followers.
-pub(crate) fn bare_quorum(cx: &mut Context<'_>, victim: Option<NodeId>) -> Step<BareQuorum> {
+pub fn bare_quorum(cx: &mut Context<'_>, victim: Option<NodeId>) -> Step<BareQuorum> {
     if !cx.can_split() || victim.is_some_and(|node| !cx.is_up(node)) {
         return Ok(BareQuorum { victim: victim.unwrap_or(cx.nodes[0]), next: Vec::new() });
     }
@@ -202,7 +201,7 @@ pub(crate) fn bare_quorum(cx: &mut Context<'_>, victim: Option<NodeId>) -> Step<
 }
 
 /// Leaves the next quorum to itself, and lets it serve if it will.
-pub(crate) fn rely_on_quorum(cx: &mut Context<'_>, quorum: &[NodeId]) -> Step {
+pub fn rely_on_quorum(cx: &mut Context<'_>, quorum: &[NodeId]) -> Step {
     if quorum.is_empty() {
         return cx.serve(100);
     }
@@ -231,6 +230,6 @@ fn lose_unsynced(cx: &mut Context<'_>, nodes: &[NodeId]) -> Step {
 }
 
 /// Keeps a restarting node from being repaired by its peers.
-pub(crate) fn disconnect(cx: &mut Context<'_>) -> Step {
+pub fn disconnect(cx: &mut Context<'_>) -> Step {
     if cx.can_split() { cx.block(|_, _| true) } else { Ok(()) }
 }

@@ -13,7 +13,7 @@ use crate::plan::FaultKind;
 /// The failover times for which a fault lasts while no event comes.
 const DURATION: f64 = 2.0;
 
-pub(crate) fn compose(cx: &mut Context<'_>) -> Step {
+pub fn compose(cx: &mut Context<'_>) -> Step {
     if cx.given.steps.is_empty() {
         return walk(cx);
     }
@@ -40,10 +40,10 @@ fn follow(cx: &mut Context<'_>, strikes: &mut Strikes, situation: &str) -> Step 
     })?;
     while let Some(event) = fired {
         let (last, fault) = strikes.strike(cx, event, |_, _| unreachable!("every step is written"))?;
-        let is_crash = matches!(fault.kind.family, FaultKind::Kill | FaultKind::Power);
+        let is_crash = matches!(fault.kind.family(), FaultKind::Kill | FaultKind::Power);
         cx.cluster.hub.set_situation(if is_crash { RESTART } else { COMPOSE });
         // The next event comes either while the fault lasts, or during the recovery from it.
-        let is_brief = fault.is_moment() || cx.rng.random_ratio(1, 4);
+        let is_brief = fault.is_instant() || cx.rng.random_ratio(1, 4);
         let is_last = strikes.is_done();
         fired = strikes.during(cx, &nodes, no_event, |cx| wait_and_heal(cx, last, is_brief, is_last))?;
     }

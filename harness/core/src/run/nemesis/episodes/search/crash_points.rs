@@ -17,7 +17,7 @@ use super::super::scripts::storage::{self, BareQuorum};
 use super::strikes::{FiredTrap, Strikes, hold_time, situation_of};
 use super::targets::{self, Aim, Crashes, Point};
 use crate::node_id::NodeId;
-use crate::plan::faults::kill;
+use crate::plan::Fault;
 use crate::plan::{FaultKind, Source, Victims};
 use crate::threads::Lock;
 
@@ -48,7 +48,7 @@ struct CrashSearch {
     half_time: Duration,
 }
 
-pub(crate) fn crash_point(cx: &mut Context<'_>) -> Step {
+pub fn crash_point(cx: &mut Context<'_>) -> Step {
     let half_time = cx.now() + cx.time_left() / 2;
     let mut search = CrashSearch { strikes: Strikes::new(cx, STRIKES_MAX), target: None, half_time };
     let situation = cx.given.during.clone().unwrap_or_else(|| search.choose_situation(cx));
@@ -151,7 +151,7 @@ impl CrashSearch {
             let Some(fired) = self.await_point(cx, &quorum)? else { return Ok(()) };
             let victim = fired.hit.node;
             cx.run.session.stop.wait(hold_time(cx));
-            let (strike, _) = self.strikes.strike(cx, fired, |_, _| kill::of(Victims::IT))?;
+            let (strike, _) = self.strikes.strike(cx, fired, |_, _| Fault::kill(Victims::IT))?;
             absent =
                 quorum.into_iter().filter(|node| *node != victim && cx.is_up(*node)).take(minority).collect();
             if absent.is_empty() {
@@ -214,7 +214,7 @@ impl CrashSearch {
         }?;
         storage::disconnect(cx)?;
         let fault = match fired {
-            Some(fired) if before_data => self.strikes.strike(cx, fired, |_, _| kill::of(Victims::IT))?.0,
+            Some(fired) if before_data => self.strikes.strike(cx, fired, |_, _| Fault::kill(Victims::IT))?.0,
             Some(fired) => self.strike(cx, fired)?.0,
             None => cx.crash(&rest)?,
         };
@@ -326,7 +326,7 @@ impl CrashSearch {
         let hit = fired.hit.clone();
         self.target.take_if(|point| point.pattern == hit.pattern);
         let (id, fault) = self.strikes.strike(cx, fired, |cx, rng| targets::fault(cx, &hit, rng))?;
-        Ok((id, fault.kind.family == FaultKind::Power))
+        Ok((id, fault.kind.family() == FaultKind::Power))
     }
 
     fn is_done(&self, cx: &Context<'_>) -> bool {

@@ -49,7 +49,7 @@ enum Interruption {
 }
 
 const CRASHES: &[FaultKind] = &[FaultKind::Kill, FaultKind::Power];
-pub(crate) const KINDS: &[FaultKind] =
+pub const KINDS: &[FaultKind] =
     &[FaultKind::Kill, FaultKind::Power, FaultKind::Pause, FaultKind::Partition, FaultKind::Packets];
 const ACTIVITIES: &[Activity] = &[
     activity("catch-up", 3, CRASHES, |_| true, |cx| catch_up(cx, false)),
@@ -63,11 +63,11 @@ const ACTIVITIES: &[Activity] = &[
 ];
 
 /// Returns the activities that the settings allow.
-pub(crate) fn activities(settings: &Settings) -> impl Iterator<Item = &'static str> {
+pub fn activities(settings: &Settings) -> impl Iterator<Item = &'static str> {
     ACTIVITIES.iter().filter(|it| it.fits(settings)).map(|it| it.name)
 }
 
-pub(crate) fn interrupt(cx: &mut Context<'_>) -> Step {
+pub fn interrupt(cx: &mut Context<'_>) -> Step {
     let possible = Vec::from_iter(ACTIVITIES.iter().filter(|it| it.fits(&cx.settings) && (it.exists)(cx)));
     let first = cx.rng.random_range(0..ACTIVITIES.len() * 105);
     // The activities take turns.
@@ -176,7 +176,7 @@ fn restart(cx: &mut Context<'_>) -> Step {
 }
 
 fn transfer(cx: &mut Context<'_>) -> Step {
-    let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
+    let admin = cx.cluster.system().admin().ok_or(Halt::NotReached)?;
     let (to, group, contact) = (cx.others(&[cx.leader])[0], cx.group, admin::contact(cx, 2.0));
     let has_worked = cx.injected.contains(&FaultKind::Transfer);
     strike_request(cx, to, || _ = admin.transfer(&contact, group, to))?;
@@ -264,7 +264,7 @@ fn strike(cx: &mut Context<'_>, subject: NodeId, is_over: &dyn Fn(&Context<'_>) 
     match fault {
         Interruption::Crash => cx.crash(&[victim]).map(drop)?,
         Interruption::Pause => {
-            cx.inject(&Fault::Pause { victims: Victims::Nodes(vec![victim]) })?;
+            cx.inject(&Fault::pause(Victims::Nodes(vec![victim])))?;
         }
         Interruption::Reset => return cx.reset_connections(victim),
         Interruption::Cut { out, inward } => {

@@ -7,7 +7,6 @@ use super::super::context::names::{
     STEADY, TAKEOVER, WALK, strikes_calls,
 };
 use super::super::scripts::{SCRIPTS, situation};
-use crate::plan::faults::kill;
 use crate::plan::{Absence, FaultKind, KILL_POINT, KindSet, Sequence, Settings, Verb};
 
 /// The families that a step can inject. The others need a healthy cluster, and come from the episode that a sequence
@@ -25,7 +24,7 @@ const KINDS: &[FaultKind] = &[
 ];
 
 /// Checks the explicit part of an episode.
-pub(crate) fn check_sequence(
+pub fn check_sequence(
     name: &str,
     sequence: &Sequence,
     settings: &Settings,
@@ -56,7 +55,7 @@ pub(crate) fn check_sequence(
             valid_names.join(", ")
         );
     }
-    let can_stop = kill::KIND.graceful_form().is_some_and(|stop| kinds.can_inject(stop));
+    let can_stop = FaultKind::Kill.graceful_form().is_some_and(|stop| kinds.can_inject(stop));
     for step in &sequence.walk {
         ensure!(
             name == WALK || name == COMPOSE,
@@ -71,7 +70,7 @@ pub(crate) fn check_sequence(
     for fault in sequence.faults() {
         let kind = fault.kind;
         ensure!(
-            KINDS.contains(&kind.family) && kinds.can_inject(kind),
+            KINDS.contains(&kind.family()) && kinds.can_inject(kind),
             "a step of episode {name} cannot inject `{kind}`\n\
              hint: check `set faults`; a fault that needs the admin API needs a timed schedule"
         );

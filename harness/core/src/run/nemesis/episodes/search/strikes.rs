@@ -16,7 +16,7 @@ use crate::lab::disk::call::{CallKind, Side};
 use crate::node_id::NodeId;
 use crate::observe::memory::Class;
 use crate::observe::{Hit, Hub, Kind, Seen, Trap};
-use crate::plan::{EventTrigger, FaultKind, Strike, TypedFault, Victims};
+use crate::plan::{EventTrigger, Fault, FaultKind, Strike, Victims};
 use crate::run::nemesis::trigger::note_strike;
 use crate::threads::Lock;
 
@@ -25,50 +25,50 @@ use crate::threads::Lock;
 const HOLD_FAILOVERS: f64 = 0.2;
 const HOLD_MAX: Duration = Duration::from_millis(300);
 
-pub(crate) type Filter = Box<dyn FnMut(&Seen<'_>) -> bool + Send>;
+pub type Filter = Box<dyn FnMut(&Seen<'_>) -> bool + Send>;
 
 /// The steps of one episode.
-pub(crate) struct Strikes {
+pub struct Strikes {
     /// The explicit steps that are left.
     given: VecDeque<Strike>,
     /// The steps that the episode may choose after those.
     free: usize,
     has_struck: bool,
     /// For those choices only, so that a replay draws the same numbers for everything else.
-    pub(crate) rng: Pcg64Mcg,
+    pub rng: Pcg64Mcg,
 }
 
 /// A trap that has fired. A call stays held until this is struck or dropped.
-pub(crate) struct FiredTrap {
+pub struct FiredTrap {
     trap: Trap,
-    pub(crate) hit: Hit,
+    pub hit: Hit,
 }
 
 impl Strikes {
     /// Takes the episode's explicit steps, or else allows `free` steps.
-    pub(crate) fn new(cx: &mut Context<'_>, free: usize) -> Strikes {
+    pub fn new(cx: &mut Context<'_>, free: usize) -> Strikes {
         let given = VecDeque::from(cx.given.steps.clone());
         let free = if given.is_empty() { free } else { 0 };
         Strikes { given, free, has_struck: false, rng: Pcg64Mcg::seed_from_u64(cx.rng.random()) }
     }
 
     /// Has at most one step: the given one, or else a free one if that is allowed.
-    pub(crate) fn single(cx: &mut Context<'_>, given: Option<Strike>, is_free: bool) -> Strikes {
+    pub fn single(cx: &mut Context<'_>, given: Option<Strike>, is_free: bool) -> Strikes {
         let free = usize::from(is_free && given.is_none());
         Strikes { given: given.into_iter().collect(), free, ..Strikes::new(cx, 0) }
     }
 
-    pub(crate) fn is_free(&self) -> bool {
+    pub fn is_free(&self) -> bool {
         self.given.is_empty() && self.free > 0
     }
 
-    pub(crate) fn is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         self.given.is_empty() && self.free == 0
     }
 
     /// Runs `body` until it ends or the next step's event happens on one of `nodes`. `choose` selects the events of a
     /// free step.
-    pub(crate) fn during(
+    pub fn during(
         &mut self,
         cx: &mut Context<'_>,
         nodes: &[NodeId],
@@ -95,12 +95,12 @@ impl Strikes {
     }
 
     /// Injects the next step's fault. `choose` selects that of a free step.
-    pub(crate) fn strike(
+    pub fn strike(
         &mut self,
         cx: &mut Context<'_>,
         FiredTrap { trap, hit }: FiredTrap,
-        choose: impl FnOnce(&mut Context<'_>, &mut Pcg64Mcg) -> TypedFault,
-    ) -> Step<(FaultId, TypedFault)> {
+        choose: impl FnOnce(&mut Context<'_>, &mut Pcg64Mcg) -> Fault,
+    ) -> Step<(FaultId, Fault)> {
         let Strike { trigger, fault } = self.given.pop_front().unwrap_or_else(|| {
             self.free -= 1;
             Strike { trigger: EventTrigger::of_hit(&hit), fault: choose(cx, &mut self.rng) }
@@ -134,7 +134,7 @@ impl Strikes {
 
     /// Ends the episode, which has reached its goal once a fault has hit an event. An explicit step that is left
     /// over is reported.
-    pub(crate) fn finish(self, cx: &mut Context<'_>, outcome: Step) -> Step {
+    pub fn finish(self, cx: &mut Context<'_>, outcome: Step) -> Step {
         if let Err(Halt::Failed(_)) = outcome {
             return outcome;
         }
@@ -156,12 +156,12 @@ impl Strikes {
 }
 
 /// Returns the longest time for which a call is held before its fault.
-pub(crate) fn hold_time(cx: &Context<'_>) -> Duration {
+pub fn hold_time(cx: &Context<'_>) -> Duration {
     cx.failover().mul_f64(HOLD_FAILOVERS).min(HOLD_MAX)
 }
 
 /// Chooses a phase in which a class has been seen, and that this run can bring about.
-pub(crate) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg64Mcg) -> Option<&'a str> {
+pub fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg64Mcg) -> Option<&'a str> {
     let can_restart = cx.allows(FaultKind::Kill) || cx.allows(FaultKind::Power);
     let is_usable = |name: &str| match name {
         Hub::BOOT | Hub::START_UP => false,
@@ -180,12 +180,12 @@ pub(crate) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg
 
 /// Returns a number in `0.0..1.0` that depends only on its arguments, so that a filter treats a class the same way
 /// each time, and frequent classes get no more chances than rare ones.
-pub(crate) fn class_fraction(salt: u64, seen: &Seen<'_>) -> f64 {
+pub fn class_fraction(salt: u64, seen: &Seen<'_>) -> f64 {
     fraction(salt, &format!("{} {}", seen.kind.preposition(), seen.class))
 }
 
 /// Like [`class_fraction`], for any text.
-pub(crate) fn fraction(salt: u64, text: &str) -> f64 {
+pub fn fraction(salt: u64, text: &str) -> f64 {
     let hash = crc32fast::hash(text.as_bytes());
     Pcg64Mcg::seed_from_u64(salt ^ u64::from(hash)).random()
 }

@@ -15,7 +15,7 @@ use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::observe::memory::{Class, Memory};
 use crate::observe::{Hit, Hub, Kind, Pattern};
-use crate::plan::{Fault, FaultKind, Role, TypedFault, Victims};
+use crate::plan::{Fault, FaultKind, Role, Victims};
 
 /// The share of the rare points of the lowest promise at which a trap aims.
 const RARE_SHARE: f64 = 0.1;
@@ -34,25 +34,25 @@ const UNUSUAL_SHARE: f64 = 0.2;
 
 /// One side of a class of calls, either while a node starts or afterwards.
 #[derive(Debug, Clone)]
-pub(crate) struct Point {
-    pub(crate) pattern: Pattern,
-    pub(crate) is_starting: bool,
+pub struct Point {
+    pub pattern: Pattern,
+    pub is_starting: bool,
     /// Whether it can be relied on to come: in most starts, or in most phases.
-    pub(crate) is_regular: bool,
+    pub is_regular: bool,
 }
 
 /// The points that a trap aims at besides the rare ones, which it always does.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Aim {
+pub struct Aim {
     /// The number of regular points after a start, and during one.
-    pub(crate) regular: usize,
+    pub regular: usize,
     /// `None` leaves a start alone, even at its rare points.
-    pub(crate) starting: Option<usize>,
+    pub starting: Option<usize>,
 }
 
 /// The kind of step of a walk that aims at a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// It waits for any uncommon call, and after `patience` also for a common one.
     Watch {
         patience: Instant,
@@ -64,19 +64,19 @@ pub(crate) enum Purpose {
 
 /// The crashes that a run can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Crashes {
+pub enum Crashes {
     KillsOnly,
     PowerLosses,
 }
 
 impl Crashes {
-    pub(crate) fn of(cx: &Context<'_>) -> Crashes {
+    pub fn of(cx: &Context<'_>) -> Crashes {
         if cx.allows(FaultKind::Power) { Crashes::PowerLosses } else { Crashes::KillsOnly }
     }
 }
 
 /// Returns the known points, best first.
-pub(crate) fn ranked(memory: &Memory, crashes: Crashes, rng: &mut Pcg64Mcg) -> Vec<Point> {
+pub fn ranked(memory: &Memory, crashes: Crashes, rng: &mut Pcg64Mcg) -> Vec<Point> {
     let starts = memory.class(&Kind::Start.to_string()).and_then(|it| it.seen.get(Hub::START_UP)).copied();
     let situations = |class: &Class| {
         class.seen.keys().filter(|name| ![Hub::BOOT, Hub::START_UP].contains(&&***name)).count()
@@ -115,7 +115,7 @@ fn point_weight(side: Side, call: CallKind, crashes: Crashes) -> f64 {
 }
 
 /// Returns a filter for the best regular points, and for some of those that are rare or new.
-pub(crate) fn filter(
+pub fn filter(
     memory: Memory,
     aim: Aim,
     crashes: Crashes,
@@ -149,12 +149,7 @@ pub(crate) fn filter(
 
 /// Returns a filter for some of the calls that a node makes only now and then.
 /// A point that was struck before still counts, because a walk reaches it with another past.
-pub(crate) fn uncommon_calls(
-    memory: Memory,
-    crashes: Crashes,
-    purpose: Purpose,
-    rng: &mut Pcg64Mcg,
-) -> Filter {
+pub fn uncommon_calls(memory: Memory, crashes: Crashes, purpose: Purpose, rng: &mut Pcg64Mcg) -> Filter {
     let salt = rng.random();
     let calls = memory.events.iter().filter(|(name, _)| {
         Pattern::of_class(name).iter().any(|pattern| matches!(pattern.kind, Kind::Call(..)))
@@ -193,7 +188,7 @@ pub(crate) fn uncommon_calls(
 
 /// Narrows a filter to the calls on some of the files. A node that catches up writes several files in a fixed order, and
 /// the calls on the first would otherwise take nearly all strikes.
-pub(crate) fn on_some_files(mut filter: Filter, rng: &mut Pcg64Mcg) -> Filter {
+pub fn on_some_files(mut filter: Filter, rng: &mut Pcg64Mcg) -> Filter {
     let salt = rng.random();
     Box::new(move |seen| {
         // The last text is the masked path, and for a rename the old one.
@@ -203,7 +198,7 @@ pub(crate) fn on_some_files(mut filter: Filter, rng: &mut Pcg64Mcg) -> Filter {
 }
 
 /// Returns a filter for some of the log lines and other events that a cluster without faults does not have.
-pub(crate) fn unusual_events(memory: Memory, rng: &mut Pcg64Mcg) -> Filter {
+pub fn unusual_events(memory: Memory, rng: &mut Pcg64Mcg) -> Filter {
     let salt = rng.random();
     Box::new(move |seen| {
         let share = match memory.class(seen.class) {
@@ -217,7 +212,7 @@ pub(crate) fn unusual_events(memory: Memory, rng: &mut Pcg64Mcg) -> Filter {
 }
 
 /// Returns a filter for the point before the commonest class of writes, which is usually that of a log.
-pub(crate) fn commonest_write(memory: &Memory) -> Filter {
+pub fn commonest_write(memory: &Memory) -> Filter {
     let before_write = Kind::Call(Side::Before, CallKind::Write);
     let writes = memory.events.iter().filter_map(|(name, class)| {
         let pattern = Pattern::of_class(name).into_iter().find(|it| it.kind == before_write)?;
@@ -228,7 +223,7 @@ pub(crate) fn commonest_write(memory: &Memory) -> Filter {
 }
 
 /// Chooses a fault for a point, and whether it hits one node, a majority or all.
-pub(crate) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> TypedFault {
+pub fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Fault {
     let mut extents = vec![Victims::IT; 3];
     if cx.nodes.len() > 1 && !hit.is_starting {
         extents.extend([Role::Majority, Role::All].map(|role| Victims::Role { role, otherwise: Vec::new() }));
@@ -237,25 +232,21 @@ pub(crate) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Type
     let disk = |disk_fault| Fault::disk(Victims::IT, disk_fault);
     // A power loss after a call undoes it unless it was synced, and a kill does not.
     let kill = if matches!(hit.pattern.kind, Kind::Call(Side::After, _)) { 2.0 } else { 0.7 };
-    let mut faults = vec![
-        (Fault::Power { victims: victims.clone(), loss: draw_loss(rng) }, 4.0),
-        (Fault::Kill { victims }, kill),
-    ];
+    let mut faults = vec![(Fault::power(victims.clone(), draw_loss(rng)), 4.0), (Fault::kill(victims), kill)];
     if let Kind::Call(Side::Before, call) = hit.pattern.kind {
         faults.push((disk(DiskFault::Errors { from: 1 }), if call == CallKind::Sync { 1.5 } else { 8.0 }));
         if call.needs_space() {
             faults.push((disk(DiskFault::Full), 4.0));
         }
     }
-    faults.retain(|(fault, _)| cx.allows(fault.kind()));
+    faults.retain(|(fault, _)| cx.allows(fault.kind));
     let (memory, moment) = (cx.cluster.hub.memory(), Hit::moment(hit.pattern.kind, hit.is_starting));
     let class = memory.class(&hit.pattern.class());
-    let tries = |fault: &TypedFault| {
-        class.map_or(0, |class| class.times_struck(&format!("{moment} {}", fault.label())))
-    };
+    let tries =
+        |fault: &Fault| class.map_or(0, |class| class.times_struck(&format!("{moment} {}", fault.label())));
     let mut ranked = Vec::new();
     for (fault, weight) in faults {
-        let fault = TypedFault::from(fault);
+        let fault = Fault::from(fault);
         ranked.push(((tries(&fault) as f64 + rng.random::<f64>()) / weight, fault));
     }
     ranked.into_iter().min_by(|a, b| a.0.total_cmp(&b.0)).expect("the episode needs kills or power losses").1

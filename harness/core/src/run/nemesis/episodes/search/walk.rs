@@ -29,7 +29,7 @@ struct NodeMapping {
     used: BTreeSet<NodeId>,
 }
 
-pub(crate) fn walk(cx: &mut Context<'_>) -> Step {
+pub fn walk(cx: &mut Context<'_>) -> Step {
     cx.cluster.hub.set_situation(WALK);
     let mut walker = Walker::begin(cx)?;
     // In a quiet walk, only the steps change anything. An action in the background could repair their damage unseen.

@@ -19,9 +19,8 @@ use super::super::context::conditions::whole;
 use super::walker::{Lag, Walker};
 use crate::lab::disk::DiskFault;
 use crate::node_id::NodeId;
-use crate::plan::{
-    Absence, DEGRADING_KINDS, Fault, FaultKind, HOLD_MS_MAX, Reach, TypedFault, Verb, Victims, WalkStep,
-};
+use crate::plan::faults::packets::Packets;
+use crate::plan::{Absence, DEGRADING_KINDS, Fault, FaultKind, HOLD_MS_MAX, Reach, Verb, Victims, WalkStep};
 
 const LENGTH: RangeInclusive<usize> = 10..=30;
 /// The weights from which a walk draws one for each optional kind of step.
@@ -391,7 +390,7 @@ impl Chooser {
         Some(step)
     }
 
-    fn choose_degradation(&mut self, cx: &Context<'_>) -> Option<TypedFault> {
+    fn choose_degradation(&mut self, cx: &Context<'_>) -> Option<Fault> {
         let degradations = degradations(cx);
         let (kind, _) = degradations.choose_weighted(&mut self.rng, |(_, weight)| *weight).ok()?;
         let mut fault = cx.sample_with(*kind, &mut self.rng);
@@ -401,12 +400,10 @@ impl Chooser {
         }
         self.has_failing_disk = fails_calls(&fault);
         // A single link would need a second node.
-        if let Fault::Packets { reach, .. } = &mut fault
-            && *reach == Reach::Along
-        {
-            *reach = Reach::Around;
+        if let Some(&Packets { reach: Reach::Along, impairment, seed, .. }) = fault.parameters() {
+            return Some(Fault::packets(Reach::Around, Victims::IT, impairment, seed));
         }
-        Some(TypedFault::from(fault).with_victims(Victims::IT))
+        Some(fault.with_victims(Victims::IT))
     }
 
     fn choose_verb(&mut self, cx: &Context<'_>, walker: &Walker) -> Option<Verb> {
@@ -508,7 +505,7 @@ fn can_hand_over(cx: &Context<'_>, walker: &Walker) -> bool {
 fn degradations(cx: &Context<'_>) -> Vec<(FaultKind, u32)> {
     let mut degradations = Vec::new();
     for kind in DEGRADING_KINDS {
-        if cx.kinds().contains(kind.base()) && (kind != FaultKind::Packets || cx.nodes.len() > 1) {
+        if cx.kinds().contains(kind) && (kind != FaultKind::Packets || cx.nodes.len() > 1) {
             let weight = match kind {
                 FaultKind::Disk => DISK_WEIGHT,
                 FaultKind::Clocks | FaultKind::Resources if !cx.injected.contains(&kind) => UNTRIED_WEIGHT,
@@ -521,7 +518,7 @@ fn degradations(cx: &Context<'_>) -> Vec<(FaultKind, u32)> {
 }
 
 fn fails_calls(fault: &Fault) -> bool {
-    matches!(fault, Fault::Disk { trouble: DiskFault::Full | DiskFault::Errors { .. }, .. })
+    matches!(fault.parameters(), Some(DiskFault::Full | DiskFault::Errors { .. }))
 }
 
 fn is_crash(verb: &Verb) -> bool {

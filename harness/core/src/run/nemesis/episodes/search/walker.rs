@@ -16,7 +16,7 @@ use super::targets::{self, Purpose};
 use super::walk_load::WalkLoad;
 use crate::node_id::NodeId;
 use crate::observe::Hit;
-use crate::plan::{Absence, Fault, FaultKind, TypedFault, Verb, Victims, WalkStep};
+use crate::plan::{Absence, Fault, FaultKind, Verb, Victims, WalkStep};
 use crate::threads::Lock;
 
 /// The probability that cut links drop packets. Otherwise they deliver them late.
@@ -269,13 +269,13 @@ impl Walker {
         let since = Instant::now();
         let victims = Victims::Nodes(vec![node]);
         match absence {
-            Absence::Kill => _ = self.faults.insert(node, cx.inject(&Fault::Kill { victims })?),
+            Absence::Kill => _ = self.faults.insert(node, cx.inject(&Fault::kill(victims))?),
             Absence::Stop => {
-                let stop = TypedFault::from(Fault::Kill { victims }).graceful();
-                self.faults.insert(node, cx.inject_typed(&stop)?);
+                let stop = Fault::stop(victims);
+                self.faults.insert(node, cx.inject(&stop)?);
             }
             Absence::Power => _ = self.faults.insert(node, cx.cut_power(&[node])?),
-            Absence::Pause => _ = self.faults.insert(node, cx.inject(&Fault::Pause { victims })?),
+            Absence::Pause => _ = self.faults.insert(node, cx.inject(&Fault::pause(victims))?),
             Absence::Cut | Absence::Disconnect | Absence::Mute | Absence::Deaf => {
                 self.cuts.insert(node, absence);
                 cx.block(|from, to| self.is_cut(from, to))?;
@@ -324,7 +324,7 @@ impl Walker {
     fn degrade(&mut self, cx: &mut Context<'_>, step: &WalkStep) -> Step {
         let Some(fault) = &step.degradation else { return Ok(()) };
         // A disk fault counts only once the node has run into it.
-        if fault.kind.family == FaultKind::Disk {
+        if fault.kind.family() == FaultKind::Disk {
             cx.resume_load();
             cx.clients.burst_writers(step.node);
         }
@@ -354,7 +354,7 @@ impl Walker {
         // 1. Ask for it, if the system has such a request.
         if cx.allows(FaultKind::Transfer)
             && cx.trap.is_none()
-            && let Some(api) = cx.cluster.system().steward()
+            && let Some(api) = cx.cluster.system().admin()
         {
             let since_ns = cx.run.session.now_ns();
             if api.transfer(&admin::contact(cx, 2.0), cx.group, node).is_ok()
@@ -509,12 +509,12 @@ fn choose_events(cx: &Context<'_>, verb: &Verb, lag: Lag, rng: &mut Pcg64Mcg) ->
     targets::unusual_events(memory, rng)
 }
 
-fn choose_fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> TypedFault {
+fn choose_fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Fault {
     // The request of an action would wait for a paused node until its timeout.
     let is_in_action = cx.done.walk.last().is_some_and(|step| matches!(step.verb, Verb::Action(_)));
     let prefers_pause = cx.allows(FaultKind::Pause) && !is_in_action && rng.random_ratio(1, 5);
     if prefers_pause || !can_crash(cx) {
-        return Fault::Pause { victims: Victims::IT }.into();
+        return Fault::pause(Victims::IT);
     }
     targets::fault(cx, hit, rng).with_victims(Victims::IT)
 }

@@ -11,42 +11,41 @@
 use std::fmt;
 use std::str::FromStr;
 
-use ordeal_history::display::counted;
+use super::{FaultKind, KindSet};
+use crate::failure::{SettingsError, invalid};
 
-use super::settings::invalid;
-use super::{Capabilities, FaultKind, FaultSet, Kind, KindSet, LeftOut, SettingsError, VOTERS_MIN};
-
-/// A list of fault kinds in the syntax of `--faults`, such as `all,-power`. Unlike a [`FaultSet`], it can name any kind.
+/// A list of fault kinds in the syntax of `--faults`, such as `all,-power`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FaultSelection {
-    pub(crate) start: Start,
+    pub start: Start,
     /// The kinds that it names, which a run must be able to inject.
-    pub(crate) named: KindSet,
+    pub named: KindSet,
     /// The kinds that it names after a minus sign.
-    pub(crate) excluded: KindSet,
+    pub excluded: KindSet,
 }
 
 /// The kinds that a list has before any is named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Start {
+pub enum Start {
     Nothing,
     All,
     /// All, of which the seed then chooses some.
     Swarm,
 }
 
-/// The kinds of a list that a run can inject.
-pub(crate) struct Available {
-    pub(crate) kinds: KindSet,
-    /// The families of `all` that it cannot.
-    pub(crate) left_out: Vec<LeftOut>,
-}
-
 impl FaultSelection {
+    /// Everything that is available.
+    pub const ALL: FaultSelection =
+        FaultSelection { start: Start::All, named: KindSet::EMPTY, excluded: KindSet::EMPTY };
+
+    /// Returns the list that names these kinds, and so has those that they include.
+    pub fn of(kinds: impl IntoIterator<Item = FaultKind>) -> FaultSelection {
+        FaultSelection { start: Start::Nothing, named: kinds.into_iter().collect(), excluded: KindSet::EMPTY }
+    }
+
     /// Returns a list that gives a run exactly these kinds.
-    pub(crate) fn exactly(kinds: KindSet) -> FaultSelection {
-        let bases = kinds.filter(Kind::is_base);
+    pub fn exactly(kinds: KindSet) -> FaultSelection {
+        let bases = kinds.filter(FaultKind::is_base);
         let included = bases.with_included();
         FaultSelection {
             start: Start::Nothing,
@@ -56,7 +55,7 @@ impl FaultSelection {
     }
 
     /// Parses the items of a list.
-    pub(crate) fn of_items(items: &[&str]) -> Result<FaultSelection, SettingsError> {
+    pub fn of_items(items: &[&str]) -> Result<FaultSelection, SettingsError> {
         let mut start = None;
         let mut named = KindSet::default();
         let mut excluded = KindSet::default();
@@ -96,7 +95,7 @@ impl FaultSelection {
     }
 
     /// Returns the kinds that the list permits, if `all` stands for the given ones. A base kind permits its whole family.
-    pub(crate) fn permitted(self, all: KindSet) -> KindSet {
+    pub fn permitted(self, all: KindSet) -> KindSet {
         let mut kinds = self.named;
         if self.start != Start::Nothing {
             kinds = kinds.union(all);
@@ -105,61 +104,13 @@ impl FaultSelection {
     }
 
     /// Returns the kinds that the list gives a run, whether or not they are available.
-    pub(crate) fn kinds(self) -> KindSet {
+    pub fn kinds(self) -> KindSet {
         self.permitted(KindSet::all()).filter(|kind| !kind.is_opt_in()).union(self.named)
     }
 
     /// Returns whether it names a member of a family.
-    pub(crate) fn names_family(self, family: FaultKind) -> bool {
+    pub fn names_family(self, family: FaultKind) -> bool {
         self.named.families().contains(&family)
-    }
-
-    /// Finds the available kinds. A named kind must be available, and any other is left out with the reason.
-    ///
-    /// Only a plan that `is_uniform` needs extra nodes, for faults that overlap by chance.
-    pub(crate) fn resolve(
-        self,
-        capabilities: &Capabilities,
-        is_uniform: bool,
-    ) -> Result<Available, SettingsError> {
-        let mut kinds = self.kinds();
-        let mut left_out = Vec::new();
-        for family in kinds.families() {
-            let Some(reason) = capabilities.obstacle(family, is_uniform) else { continue };
-            let members = kinds.within(&[family]);
-            if let Some(kind) = members.intersection(self.named).iter().next() {
-                return unavailable(kind, &reason, capabilities);
-            }
-            kinds = kinds.difference(members);
-            // Nobody misses migrations in a cluster of one group.
-            if capabilities.groups > 1 || !family.is_of_groups() {
-                left_out.push((family, reason));
-            }
-        }
-        Ok(Available { kinds, left_out })
-    }
-
-    /// Returns the released set with the same families.
-    pub(super) fn to_released(self) -> FaultSet {
-        let named = self.named.families();
-        match self.start {
-            Start::Nothing => FaultSet::Named(named),
-            Start::Swarm => FaultSet::Swarm,
-            Start::All if named.is_empty() => FaultSet::All,
-            Start::All => FaultSet::AllAnd(named),
-        }
-    }
-}
-
-impl From<FaultSet> for FaultSelection {
-    fn from(set: FaultSet) -> FaultSelection {
-        let (start, families) = match set {
-            FaultSet::All => (Start::All, Vec::new()),
-            FaultSet::AllAnd(families) => (Start::All, families),
-            FaultSet::Swarm => (Start::Swarm, Vec::new()),
-            FaultSet::Named(families) => (Start::Nothing, families),
-        };
-        FaultSelection { start, named: KindSet::bases_of(&families), excluded: KindSet::default() }
     }
 }
 
@@ -188,29 +139,14 @@ impl fmt::Display for FaultSelection {
     }
 }
 
-fn find(name: &str) -> Result<&'static Kind, SettingsError> {
-    match Kind::find(name) {
+fn find(name: &str) -> Result<FaultKind, SettingsError> {
+    match FaultKind::find(name) {
         Some(kind) => Ok(kind),
         None => invalid(
             format!("unknown fault `{}`", name.escape_debug()),
             format!("the kinds are {}; `all,-power` has all but one", KindSet::all()),
         ),
     }
-}
-
-fn unavailable<T>(kind: &Kind, reason: &str, capabilities: &Capabilities) -> Result<T, SettingsError> {
-    let Capabilities { nodes, groups, .. } = capabilities;
-    let remedy = match kind.family {
-        family if capabilities.refused.contains_key(&family) => "`ordeal doctor` says what is missing",
-        family if family.is_of_groups() => "--groups 2",
-        FaultKind::Members if *nodes >= VOTERS_MIN => "leave --replicas out",
-        _ => "--nodes 5",
-    };
-    let size = format!("{} and {}", counted(*nodes as usize, "node"), counted(*groups as usize, "group"));
-    invalid(
-        format!("fault `{kind}` is unavailable with {size}: {reason}"),
-        format!("{remedy}, or leave `{kind}` out of --faults"),
-    )
 }
 
 #[cfg(test)]
