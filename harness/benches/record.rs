@@ -17,7 +17,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_harness::plan::{FaultKind, Overrides, Settings};
+use ordeal_harness::plan::KeyKind;
+use ordeal_harness::plan::{FaultKind, Options, Settings};
 use ordeal_harness::system::{ClientSetup, NodeView, Place, System, SystemClient};
 use ordeal_harness::workload::{KeyPool, Workers, WorkersConfig};
 use ordeal_history::{Answer, Call, Claim, Header, Outcome, Recorder};
@@ -80,11 +81,11 @@ fn main() -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     std::thread::spawn(move || serve(&listener));
-    let requested = Overrides { clients: Some(CLIENTS), rate: Some(100_000), ..Overrides::default() };
-    let settings: Settings = requested.settings(1, Vec::<FaultKind>::new());
+    let requested = Options { clients: Some(CLIENTS), rate: Some(100_000), ..Options::default() };
+    let settings: Settings = requested.settings_for(1, Vec::<FaultKind>::new());
     let dir = tempfile::tempdir()?;
     let recorder = Arc::new(Recorder::create(&dir.path().join("history.jsonl"), &Header::default())?);
-    let keys = Arc::new(KeyPool::new(settings.clients, settings.keys, settings.workload));
+    let keys = Arc::new(KeyPool::new(settings.clients, settings.keys, KeyKind::Register));
     let config = WorkersConfig {
         settings,
         members: BTreeMap::from([(NodeId(1), address.to_string())]),

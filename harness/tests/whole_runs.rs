@@ -17,7 +17,8 @@ use ordeal_harness::artifacts::{Event, RunState, RunVerdict, Stop, Store, Summar
 use ordeal_harness::cli::HarnessCommand;
 use ordeal_harness::lab::{self, Choice, LabKind, NetChoice};
 use ordeal_harness::latch::Latch;
-use ordeal_harness::plan::{FaultKind, ReadLevel, Settings, WorkloadKind, draw};
+use ordeal_harness::plan::Options;
+use ordeal_harness::plan::{FaultKind, ReadLevel, Settings, WorkloadName, draw};
 use ordeal_harness::report::text;
 use ordeal_harness::run::interrupt::Interrupt;
 use ordeal_harness::run::progress::Screen;
@@ -25,7 +26,7 @@ use ordeal_harness::run::replay::Replay;
 use ordeal_harness::scenario::{ScenarioContext, find, perform};
 use ordeal_harness::system::System;
 use ordeal_harness::verdict::{RunFacts, conclude};
-use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, TestSpec};
+use ordeal_harness_core::internal::spec::{Checks, Environment, TestSpec};
 use ordeal_history::Budget;
 
 /// The harness's command line.
@@ -36,10 +37,10 @@ struct Cli {
 }
 
 const CASES: [(&str, fn()); 37] = [
-    ("a_healthy_register_is_valid", || healthy(WorkloadKind::Register)),
-    ("a_healthy_append_is_valid", || healthy(WorkloadKind::Append)),
-    ("a_healthy_cas_is_valid", || healthy(WorkloadKind::Cas)),
-    ("a_healthy_bank_is_valid", || healthy(WorkloadKind::Bank)),
+    ("a_healthy_register_is_valid", || healthy(WorkloadName::REGISTER)),
+    ("a_healthy_append_is_valid", || healthy(WorkloadName::APPEND)),
+    ("a_healthy_cas_is_valid", || healthy(WorkloadName::CAS)),
+    ("a_healthy_bank_is_valid", || healthy(WorkloadName::BANK)),
     ("the_bank_finds_partly_applied_transactions", || {
         bank(Bug::HalfTransactions, &["wrong total", "torn transaction"]);
     }),
@@ -113,7 +114,7 @@ impl Case {
         let environment = Environment { net: NetChoice::Proxy, ..Environment::at(self.store.clone()) };
         let entries = draw(&self.settings).entries;
         let spec =
-            TestSpec::new(Arc::new(system), Layer::default(), self.settings.clone(), &entries, environment);
+            TestSpec::new(Arc::new(system), Options::default(), self.settings.clone(), &entries, environment);
         let mut spec = spec.map_err(|failure| failure.error)?;
         spec.is_written = false;
         spec.node_bin = "/proc/self/exe".into();
@@ -124,13 +125,13 @@ impl Case {
 
 /// Returns a configuration in which the harness injects no faults.
 fn without_faults(store: &Path, time_ms: u64) -> Case {
-    let mut config = config(store, WorkloadKind::Register);
+    let mut config = config(store, WorkloadName::REGISTER);
     config.settings.faults = vec![];
     config.settings.time_ms = time_ms;
     config
 }
 
-fn config(store: &Path, workload: WorkloadKind) -> Case {
+fn config(store: &Path, workload: WorkloadName) -> Case {
     Case {
         store: store.to_owned(),
         checks: Checks::default(),
@@ -179,7 +180,7 @@ fn check_stored(config: &Case, summary: &Summary) -> String {
 /// Membership faults are refused for a system without an admin API.
 fn refuses_changes() {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = config(dir.path(), WorkloadKind::Register);
+    let mut config = config(dir.path(), WorkloadName::REGISTER);
     config.settings.faults.push(FaultKind::Members);
     let fake = Arc::new(FakeStore::new(Bug::None));
     let error = config.run(fake).expect_err("it is refused").to_string();
@@ -189,7 +190,7 @@ fn refuses_changes() {
     );
 }
 
-fn healthy(workload: WorkloadKind) {
+fn healthy(workload: WorkloadName) {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path(), workload);
     let summary = run_fake(&config, Bug::None);
@@ -212,7 +213,7 @@ fn healthy(workload: WorkloadKind) {
 /// A transaction bug is found and classified as at least one of `names`.
 fn bank(bug: Bug, names: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = config(dir.path(), WorkloadKind::Bank);
+    let mut config = config(dir.path(), WorkloadName::BANK);
     config.settings.faults = vec![];
     let summary = run_fake(&config, bug);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
@@ -223,7 +224,7 @@ fn bank(bug: Bug, names: &[&str]) {
 
 fn stale_reads() {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = config(dir.path(), WorkloadKind::Register);
+    let mut config = config(dir.path(), WorkloadName::REGISTER);
     config.settings.faults = vec![FaultKind::Partition];
     let summary = run_fake(&config, Bug::StaleReads);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
@@ -276,7 +277,7 @@ fn crash_at_the_end() {
 
 fn never_starts() {
     let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path(), WorkloadKind::Register);
+    let config = config(dir.path(), WorkloadName::REGISTER);
     let summary = run_fake(&config, Bug::NeverStarts);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotJudged, 13), "{summary:#?}");
     assert!(summary.sentence.contains("I will not start"), "{}", summary.sentence);
@@ -294,13 +295,13 @@ fn requirement() {
     // A summary from an older version does not record the required number of operations.
     let run = Store::at(dir.path()).find("latest").unwrap();
     run.write_summary(&Summary { require_ops: None, ..summary }).unwrap();
-    let error = Replay::of(&run, proxy()).expect_err("the requirement is unknown").to_string();
+    let error = Replay::of(&run).expect_err("the requirement is unknown").to_string();
     assert!(error.contains("did not record --require-ops") && error.contains("hint: "), "{error}");
 }
 
 /// Returns a configuration with one kill and enough time to recover.
 fn with_kills(store: &Path, require: &[&str]) -> Case {
-    let mut config = config(store, WorkloadKind::Register);
+    let mut config = config(store, WorkloadName::REGISTER);
     config.settings.faults = vec![FaultKind::Kill];
     config.settings.time_ms = 6_000;
     config.checks.require = require.iter().map(|text| text.parse().expect("a requirement")).collect();
@@ -347,7 +348,7 @@ fn fast_recovery() {
 
 /// Runs until the first violation, if there is one.
 fn until_violation(store: &Path, bug: Bug) -> (Case, Summary) {
-    let mut config = config(store, WorkloadKind::Register);
+    let mut config = config(store, WorkloadName::REGISTER);
     config.settings.time_ms = 10_000;
     config.settings.faults = vec![];
     config.checks.stop_at_violation = true;
@@ -376,7 +377,7 @@ fn stopped() {
 
 fn not_stopped() {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = config(dir.path(), WorkloadKind::Register);
+    let mut config = config(dir.path(), WorkloadName::REGISTER);
     config.checks.stop_at_violation = true;
     let summary = run_fake(&config, Bug::None);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 0), "{summary:#?}");
@@ -399,7 +400,7 @@ fn not_stopped() {
 
 fn unconfirmed() {
     let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path(), WorkloadKind::Register);
+    let config = config(dir.path(), WorkloadName::REGISTER);
     let summary = run_fake(&config, Bug::None);
     assert_eq!(summary.exit, 0);
     let run = Store::at(&config.store).find("latest").unwrap();

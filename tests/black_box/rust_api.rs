@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use ordeal_harness::lab::disk::DiskModel;
 use ordeal_harness::lab::{LabKind, NetChoice};
-use ordeal_harness::plan::{ReadLevel, Strategy, WorkloadKind};
+use ordeal_harness::plan::{ReadLevel, Strategy};
 use ordeal_harness::{
     BuiltinWorkload, Consistency, Fault, FaultKind, Nemesis, NemesisContext, NodeId, Outcome, Step, Test,
     TestResult, Victims,
@@ -75,7 +75,7 @@ fn typed_settings_reach_the_run() {
     let it = &summary.settings;
     assert_eq!((it.nodes, it.clients, it.keys, it.rate, it.seed), (1, 3, 2, 5, 7));
     assert_eq!((it.time_ms, it.op_timeout_ms, &it.faults), (1_000, 5_000, &Vec::new()));
-    assert_eq!((it.workload, it.read_level), (WorkloadKind::Cas, ReadLevel::Follower));
+    assert_eq!((it.workload.as_str(), it.read_level), ("cas", ReadLevel::Follower));
     assert_eq!((summary.lab, summary.require_ops), (Some(LabKind::Proxy), Some(1)));
     let schedule = std::fs::read_to_string(result.dir.as_ref().unwrap().join("schedule")).unwrap();
     for line in ["set consistency-models durable", "set disk-model ext4", "set strategy aimed"] {

@@ -5,13 +5,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::plan::Options;
 use anyhow::{Context, anyhow};
 use clap::{Args, FromArgMatches, ValueEnum};
 use ordeal_harness_core::internal::crash_test::{
     self, COMMANDS, Commands, Config, Fault, KeptImage, Outside, Program, SETTINGS, Server, StoredTest,
 };
 use ordeal_harness_core::internal::secrets;
-use ordeal_harness_core::internal::spec::{Adapter, Checks, Environment, Layer, Request, TestSpec};
+use ordeal_harness_core::internal::spec::{Adapter, Checks, Environment, Request, TestSpec};
 use ordeal_harness_core::internal::{FILE_NAME, one_line};
 use ordeal_history::check::isolation::ConsistencyModel;
 
@@ -21,7 +22,7 @@ use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, 
 use crate::artifacts::Store;
 use crate::lab::disk::DiskModel;
 use crate::lab::{self, LabKind, NetChoice};
-use crate::plan::{FaultKind, FaultSelection, Script, Strategy};
+use crate::plan::{FaultKind, FaultSelection, Schedule, Strategy};
 use crate::rng::fresh_seed;
 use crate::run::adapter;
 use crate::run::replay::{Entry, enter};
@@ -179,24 +180,27 @@ pub(super) fn stored(store: &Path, name: &str) -> Option<StoredTest> {
 
 impl CrashTestArgs {
     /// Returns the flags in the form that `ordeal run` has.
-    fn flags(&self) -> Result<Layer, Failure> {
-        let workload = self.workload.as_ref().map(|name| Layer::read("workload", name)).transpose();
-        let mut layer = workload.map_err(|error| usage_error(anyhow!(error)))?.unwrap_or_default();
-        let Layer { overrides, options } = &mut layer;
-        (overrides.nodes, overrides.clients) = (Some(1), self.clients);
-        overrides.seed = self.recheck.is_none().then(|| self.seed.unwrap_or_else(fresh_seed));
-        (overrides.node_bin, overrides.node_args) = (self.node_bin.clone(), self.node_args.clone());
-        (options.system, options.set) = (self.system.clone(), self.set.clone());
-        options.consistency_models.clone_from(&self.consistency_models);
-        Ok(layer)
+    fn flags(&self) -> Options {
+        Options {
+            workload: self.workload.as_deref().map(Into::into),
+            nodes: Some(1),
+            clients: self.clients,
+            seed: if self.recheck.is_some() { None } else { Some(self.seed.unwrap_or_else(fresh_seed)) },
+            node_bin: self.node_bin.clone(),
+            node_args: self.node_args.clone(),
+            system: self.system.clone(),
+            set: self.set.clone(),
+            consistency_models: self.consistency_models.clone(),
+            ..Options::default()
+        }
     }
 
     fn cluster_request(&self, nodes: u32) -> Result<Request, Failure> {
-        let mut flags = self.flags()?;
-        flags.overrides.nodes = Some(nodes);
-        flags.options.strategy = Some(Strategy::Aimed);
-        flags.options.confined = Some(true);
-        flags.options.audit_time = self.time.or(Some(TIME_DEFAULT));
+        let mut flags = self.flags();
+        flags.nodes = Some(nodes);
+        flags.strategy = Some(Strategy::Aimed);
+        flags.confined = Some(true);
+        flags.audit_time = self.time.or(Some(TIME_DEFAULT));
         Ok(Request {
             flags,
             schedule: None,
@@ -207,13 +211,13 @@ impl CrashTestArgs {
     }
 
     /// Resolves the settings. Flags override those of a kept image, so that a fix can be tried.
-    fn resolve(&self) -> Result<(Arc<dyn Adapter>, Layer), Failure> {
+    fn resolve(&self) -> Result<(Arc<dyn Adapter>, Options), Failure> {
         let stored = self.recheck.as_deref().map(stored_settings).transpose()?;
-        let (flags, is_new) = (self.flags()?, stored.is_none());
-        let seed = flags.overrides.seed;
-        let mut layer = flags.over(stored.unwrap_or_default());
-        let adapter = adapter(&mut layer.options, seed)?;
-        let name = layer.options.system.as_deref().unwrap_or_default();
+        let (flags, is_new) = (self.flags(), stored.is_none());
+        let seed = flags.seed;
+        let mut options = flags.over(stored.unwrap_or_default());
+        let adapter = adapter(&mut options, seed)?;
+        let name = options.system.as_deref().unwrap_or_default();
         if adapter.own_network().is_some() {
             let error = anyhow!("{name} nodes keep no files\nhint: name a system file or a preset");
             return Err(input_error(error));
@@ -229,18 +233,18 @@ impl CrashTestArgs {
                  hint: add --nodes 3 to test a cluster, or use `ordeal run --nodes 1 --faults power`"
             )));
         }
-        let mut layer = adapter.complete(layer).map_err(usage_error)?;
+        let mut options = adapter.complete(options).map_err(usage_error)?;
         adapter.fetch().map_err(set_up_error)?;
         // A system file's strategy and speed are about faults between nodes.
-        (layer.options.strategy, layer.options.speed) = (None, None);
+        (options.strategy, options.speed) = (None, None);
         if is_new {
-            layer.overrides.clients.get_or_insert(CLIENTS_DEFAULT);
-            layer.overrides.rate.get_or_insert(RATE_DEFAULT);
-            layer.overrides.op_timeout.get_or_insert(OP_TIMEOUT_DEFAULT);
-            layer.fill_aimed_defaults();
-            adapter.tune(&mut layer);
+            options.clients.get_or_insert(CLIENTS_DEFAULT);
+            options.rate.get_or_insert(RATE_DEFAULT);
+            options.op_timeout.get_or_insert(OP_TIMEOUT_DEFAULT);
+            options.fill_aimed_defaults();
+            adapter.tune(&mut options);
         }
-        Ok((adapter, layer))
+        Ok((adapter, options))
     }
 
     fn config(&self) -> Result<Config, Failure> {
@@ -311,13 +315,15 @@ impl CrashTestArgs {
 
     /// Resolves the test of a server, and returns it with its settings as text.
     fn spec(&self) -> Result<(TestSpec, String), Failure> {
-        let (adapter, layer) = self.resolve()?;
-        let (settings, mut overrides) = (layer.settings(), layer.overrides.clone());
+        let (adapter, options) = self.resolve()?;
+        let settings = options.settings();
         settings.check().map_err(usage_error)?;
-        let spec = TestSpec::new(adapter, layer, settings, &[], Environment::at(self.store.store.clone()))?;
-        overrides.node_bin = overrides.node_bin.map(|_| spec.node_bin.clone());
-        let settings_text = spec.options.schedule(&overrides);
-        Ok((spec, settings_text))
+        let spec = TestSpec::new(adapter, options, settings, &[], Environment::at(self.store.store.clone()))?;
+        let mut stored = spec.options.clone();
+        if let Some(path) = &mut stored.node_bin {
+            path.clone_from(&spec.node_bin);
+        }
+        Ok((spec, stored.to_string()))
     }
 
     fn server(&self, outside: &Outside) -> Result<Server, Failure> {
@@ -337,17 +343,15 @@ impl CrashTestArgs {
 }
 
 /// Reads the settings of a kept image.
-fn stored_settings(dir: &Path) -> Result<Layer, Failure> {
-    let read = || anyhow::Ok(Script::with_options(&std::fs::read_to_string(dir.join(SETTINGS))?)?);
-    let (Script { asked: mut overrides, .. }, mut options) =
-        read().context(SETTINGS).map_err(not_an_image(dir))?;
+fn stored_settings(dir: &Path) -> Result<Options, Failure> {
+    let mut options = Schedule::load(&dir.join(SETTINGS)).map_err(not_an_image(dir))?.options;
     // The copy of the system file has the parameters that were in effect.
     let copy = Some(dir.join(FILE_NAME)).filter(|path| path.exists());
     // The settings of an export name its files by relative paths.
     options.system = options.system.map(|name| copy.unwrap_or_else(|| dir.join(name)).display().to_string());
-    overrides.node_bin = overrides.node_bin.map(|path| dir.join(path));
+    options.node_bin = options.node_bin.map(|path| dir.join(path));
     options.set.clear();
-    Ok(Layer { overrides, options })
+    Ok(options)
 }
 
 fn check_machine() -> anyhow::Result<()> {

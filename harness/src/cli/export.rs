@@ -67,10 +67,7 @@ fn export_run(run: &RunDir, args: &ExportArgs) -> CommandResult {
     let required_ops = summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
     let export = RunExport::of(run, &summary).map_err(input_error)?;
     let required = run.read_requirements().map_err(input_error)?;
-    let command = super::shrink::command(
-        SCHEDULE,
-        applicable(&required, &export.schedule.script, &export.schedule.options),
-    ) + &required_ops;
+    let command = super::shrink::command(SCHEDULE, applicable(&required, &export.schedule)) + &required_ops;
     if export.rate.is_none() {
         let name = shell_word(&run.path().display().to_string());
         say(&format!(

@@ -104,7 +104,7 @@ fn row(run: &RunDir, is_json: bool) -> Row {
     let plan = run.read_plan().ok();
     let settings = plan.as_ref().map(|plan| &plan.settings);
     let scenario = plan.as_ref().and_then(|plan| plan.scenario.clone());
-    let workload = scenario.or_else(|| settings.map(|settings| run.workload_name(settings)));
+    let workload = scenario.or_else(|| settings.map(|settings| settings.workload.to_string()));
     let (verdict, completed, exit) = match run.state() {
         Ok(RunState::Running) => ("running".to_owned(), None, None),
         Ok(RunState::Interrupted) => ("interrupted, no verdict".to_owned(), None, None),

@@ -7,18 +7,19 @@ use std::time::Duration;
 
 use crate::plan::FaultSupport;
 use anyhow::{Context, anyhow, ensure};
-use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Args, Subcommand, ValueEnum, value_parser};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand, value_parser};
 use ordeal_harness_core::internal::check_executable;
 use ordeal_harness_core::internal::maelstrom::{
     CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number,
 };
-use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, Request};
+use ordeal_harness_core::internal::registry;
+use ordeal_harness_core::internal::spec::{Checks, Environment, Request};
 use ordeal_history::display::shell_word;
 
 use super::run::{Output, execute_request};
 use super::{CommandResult, Failure, StoreArgs, set_up_error, usage_error};
-use crate::plan::{FaultKind, FaultSelection, KEYS_MAX, Options, Overrides, Strategy, WorkloadKind};
+use crate::plan::{FaultKind, FaultSelection, KEYS_MAX, Options, Strategy, WorkloadName};
 use crate::run::hint;
 use crate::run::progress::say;
 
@@ -58,7 +59,7 @@ struct TestArgs {
     bin: PathBuf,
     /// Operations that clients send
     #[arg(short, long, value_name = "NAME", default_value = "lin-kv", value_parser = workloads())]
-    workload: WorkloadKind,
+    workload: WorkloadName,
     /// Number of nodes, named from n0; overrides --nodes
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     node_count: Option<u32>,
@@ -119,7 +120,7 @@ pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &Maelstrom
     let (flags, faults) = args.settings()?;
     for number in 0..args.test_count {
         let (mut flags, environment) = (flags.clone(), Environment::at(args.store.store.clone()));
-        flags.overrides.seed = args.seed.map(|seed| seed.wrapping_add(number));
+        flags.seed = args.seed.map(|seed| seed.wrapping_add(number));
         let request = Request {
             flags,
             schedule: None,
@@ -147,7 +148,7 @@ impl TestArgs {
     }
 
     /// Returns the settings without the seed, and the fault kinds.
-    fn settings(&self) -> Result<(Layer, FaultSelection), Failure> {
+    fn settings(&self) -> Result<(Options, FaultSelection), Failure> {
         let mut parameters = self.parameters.clone();
         if self.node_count.is_some() {
             parameters.nodes.clear();
@@ -170,26 +171,25 @@ impl TestArgs {
         }
         // A positive whole rate is a setting of the run, which `--rate` can override in a replay of the schedule.
         let rate = parameters.rate.take_if(|rate| *rate > 0.0 && rate.fract() == 0.0);
-        let overrides = Overrides {
+        let mut options = Options {
             node_bin: Some(bin.into()),
             node_args: self.args.clone(),
-            workload: Some(self.workload),
+            workload: Some(self.workload.clone()),
             nodes: Some(nodes),
             clients: Some(clients),
             time: Some(Duration::from_secs_f64((self.time_limit * 1e3).round() / 1e3)),
             rate: rate.and_then(|rate| rate.to_string().parse().ok()),
             keys: self.key_count,
-            ..Overrides::default()
+            ..Options::default()
         };
-        let mut options = Options::default();
         let is_aimed = parameters.nemesis.contains(&Nemesis::Episodes);
         options.strategy = Some(if is_aimed { Strategy::Aimed } else { Strategy::Uniform });
         (options.system, options.set) = (Some(SYSTEM.to_owned()), parameters.assignments());
         for model in self.consistency_models.iter().filter(|_| self.workload.has_isolation_levels()) {
-            let layer = Layer::read("consistency-models", model.trim()).map_err(anyhow::Error::msg);
-            options.consistency_models.extend(layer.map_err(usage_error)?.options.consistency_models);
+            let read = Options::read("consistency-models", model.trim()).map_err(anyhow::Error::msg);
+            options.consistency_models.extend(read.map_err(usage_error)?.consistency_models);
         }
-        Ok((Layer { overrides, options }, faults(&parameters.nemesis, nodes)))
+        Ok((options, faults(&parameters.nemesis, nodes)))
     }
 }
 
@@ -221,10 +221,10 @@ fn faults(nemesis: &[Nemesis], nodes: u32) -> FaultSelection {
     FaultSelection::of(kinds)
 }
 
-pub(super) fn workloads() -> impl TypedValueParser<Value = WorkloadKind> {
-    let kinds = WorkloadKind::value_variants().iter().filter(|kind| kind.is_of_maelstrom());
-    PossibleValuesParser::new(kinds.filter_map(ValueEnum::to_possible_value))
-        .try_map(|name| WorkloadKind::from_str(&name, false))
+pub(super) fn workloads() -> impl TypedValueParser<Value = WorkloadName> {
+    let values =
+        registry::of_maelstrom().iter().map(|builtin| PossibleValue::new(builtin.name).help(builtin.about));
+    PossibleValuesParser::new(values).map(|name| WorkloadName::from(name.as_str()))
 }
 
 /// Parses `12` or `2n`. Returns the number, and whether it is per node.

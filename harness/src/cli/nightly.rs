@@ -261,7 +261,7 @@ impl NightlyArgs {
         // The built-in store fails over quickly, and a Rust test has its own settings.
         settings.chooses_speed = settings.config.speed.is_none()
             && self.target.test.is_none()
-            && file.as_ref().is_some_and(|file| file.defaults.options.speed.is_none());
+            && file.as_ref().is_some_and(|file| file.defaults.speed.is_none());
         let profiles = &settings.config.profiles;
         if settings.target.is_empty()
             && !profiles.is_empty()
@@ -384,7 +384,7 @@ impl Target {
                 let file = super::system::load(name, &self.set)?;
                 let mut config = profiles::for_system(&file.summary, file.system.capabilities().fails_over);
                 // A system that asks for speed 1 may not work faster.
-                if file.defaults.options.speed.is_some_and(|speed| !speed.is_fast()) {
+                if file.defaults.speed.is_some_and(|speed| !speed.is_fast()) {
                     config.profiles.retain(|profile| profile.name != profiles::FAST_OUTAGES);
                 }
                 (file.summary.name.clone(), config, Some(file))
@@ -480,7 +480,7 @@ fn is_replicated(file: &FileAdapter) -> bool {
 /// Returns the length of a run without `--run-time`, and the length to which it may grow.
 fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> (u64, u64) {
     let share_ms = |parts: u64, seconds_max| (budget_ms / parts / 1_000).clamp(2, seconds_max) * 1_000;
-    match file.map(|file| (file.defaults.options.auto_time, file.defaults.overrides.time)) {
+    match file.map(|file| (file.defaults.auto_time, file.defaults.time)) {
         // The budget needs runs of a known length. The scheduler gives the episodes their turns across runs.
         Some((true, _)) => (share_ms(4, 300), 0),
         Some((_, Some(time))) => (millis(time), 0),

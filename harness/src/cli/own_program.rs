@@ -27,7 +27,7 @@ pub(super) enum Program {
     /// `FILE.py:NAME`, which the Python module runs.
     Definition { file: String, name: String },
     /// `FILE.py`, which speaks the protocol itself.
-    Script(String),
+    Schedule(String),
     /// A program with its arguments.
     Command(Vec<String>),
 }
@@ -52,7 +52,7 @@ impl FromStr for ModelChoice {
             Ok(Program::Command(words)) => {
                 !words[0].contains('=') && (words.len() > 1 || words[0].contains('/'))
             }
-            Ok(Program::Definition { .. } | Program::Script(_)) => true,
+            Ok(Program::Definition { .. } | Program::Schedule(_)) => true,
             Err(_) => false,
         };
         if !is_program {
@@ -78,7 +78,7 @@ impl FromStr for Program {
             return Ok(Program::Definition { file: file.to_owned(), name: name.to_owned() });
         }
         if text.ends_with(".py") && is_path(text) {
-            return Ok(Program::Script(text.to_owned()));
+            return Ok(Program::Schedule(text.to_owned()));
         }
         if text.contains('/') && Path::new(text).is_file() {
             return Ok(Program::Command(vec![text.to_owned()]));
@@ -94,7 +94,7 @@ impl Program {
     /// Returns the file that it names, if that is missing.
     pub(super) fn missing_file(&self) -> Option<&str> {
         let file = match self {
-            Program::Definition { file, .. } | Program::Script(file) => file,
+            Program::Definition { file, .. } | Program::Schedule(file) => file,
             Program::Command(words) => Some(&words[0]).filter(|program| program.contains('/'))?,
         };
         (!Path::new(file).is_file()).then_some(file.as_str())
@@ -130,7 +130,7 @@ impl Program {
                 command.args(["-m", "ordeal", role.name(), &format!("{file}:{name}")]);
                 command
             }
-            Program::Script(file) => {
+            Program::Schedule(file) => {
                 let mut command = python();
                 command.args(["--", file]);
                 command
@@ -149,7 +149,7 @@ impl Program {
             Program::Definition { .. } => {
                 format!("docs/own-models.md describes a {role} in Python, which needs the module `ordeal`")
             }
-            Program::Script(file) => format!(
+            Program::Schedule(file) => format!(
                 "name a function or a class, as in {file}:NAME; a script must speak the protocol in docs/own-models.md"
             ),
             Program::Command(_) => {
@@ -207,7 +207,7 @@ mod tests {
             own("a.py:B"),
             Some(Program::Definition { file: "a.py".to_owned(), name: "B".to_owned() })
         );
-        assert_eq!(own("a.py"), Some(Program::Script("a.py".to_owned())));
+        assert_eq!(own("a.py"), Some(Program::Schedule("a.py".to_owned())));
         assert_eq!(own("./model"), command(&["./model"]));
         assert_eq!(own("pypy3 'a b.py'"), command(&["pypy3", "a b.py"]));
         for other in ["queue", "stack", "bank=1, 2", "", "a 'b"] {

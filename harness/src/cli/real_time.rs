@@ -15,7 +15,7 @@ use crate::lab::clocks::Speed;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::latch::Latch;
 use crate::nightly::skipped_replays;
-use crate::plan::{Script, timed_families};
+use crate::plan::{Schedule, timed_families};
 use crate::run::child::{ALL_FAILURES, SKIP_REPLAY_VARIABLE};
 use crate::run::interrupt::Interrupt;
 use crate::run::pool::Pool;
@@ -63,20 +63,21 @@ fn replay(
 ) -> anyhow::Result<()> {
     let (since, store) = (Instant::now(), summary.run_dir().path().join(DIR));
     let (_, mut original) = load(&Store::at(&store), &summary.dir, net).map_err(|failure| failure.error)?;
-    let scripts = scripts(&original.script, original.window_ms, speed);
-    record.candidate_faults = Some(candidate_faults(&original.script, original.window_ms));
+    record.candidate_faults = Some(candidate_faults(&original.schedule, original.window_ms));
     // A change of members or shards cannot simply be made again.
-    let faults = &original.script.faults;
+    let faults = &original.schedule.entries;
     let is_once =
         !has_episodes(faults) && timed_families(faults).iter().any(|it| it.is_change() || it.is_of_groups());
-    (original.options.speed, original.options.repeat) = (Some(Speed::REAL), Some(!is_once));
+    original.schedule.options.speed = Some(Speed::REAL);
+    original.schedule.options.repeat = Some(!is_once);
+    let scripts = scripts(&original.schedule, original.window_ms, speed);
     let mut pool = Pool::new(&original, net, store.clone(), Some(1))?;
     pool.abandon_at = Some(since + TIME_MAX);
     let mut replay_all = || {
-        for script in scripts.iter().cycle().take(REPLAYS_MAX) {
+        for schedule in scripts.iter().cycle().take(REPLAYS_MAX) {
             // This process may be in the sandbox, whose network the original run has used.
             let (replayed, took) =
-                lab::apart(summary.lab.unwrap_or(LabKind::Proxy), || pool.run_replay(script, &[]))?;
+                lab::apart(summary.lab.unwrap_or(LabKind::Proxy), || pool.run_replay(schedule, &[]))?;
             say(&format!("replay at speed 1: {}", describe(&replayed)));
             let has_passed = [0, Cause::Requirement.code()].contains(&replayed.exit);
             let result = match original.is_same(&replayed) {
@@ -85,7 +86,7 @@ fn replay(
                 false if has_passed && !original.is_inconclusive(&replayed) => Recurrence::NotRecurred,
                 false => Recurrence::Unknown,
             };
-            note_replay(record, script, result);
+            note_replay(record, schedule, result);
             if result == Recurrence::Recurred || since.elapsed() + took > BUDGET {
                 break;
             }
@@ -101,29 +102,29 @@ fn replay(
     result
 }
 
-fn note_replay(record: &mut RealTimeReplay, script: &Script, result: Recurrence) {
+fn note_replay(record: &mut RealTimeReplay, schedule: &Schedule, result: Recurrence) {
     if result != Recurrence::Unknown {
         record.replays += 1;
-        record.replayed_faults = record.replayed_faults.max(Some(script.faults.len()));
+        record.replayed_faults = record.replayed_faults.max(Some(schedule.entries.len()));
     }
     record.result = record.result.max(result);
 }
 
 /// Returns schedules for speed 1 with the faults around the failure, the longest first.
-fn scripts(original: &Script, window_ms: Option<(u64, u64)>, speed: Speed) -> Vec<Script> {
+fn scripts(original: &Schedule, window_ms: Option<(u64, u64)>, speed: Speed) -> Vec<Schedule> {
     let span_ms = millis(speed.to_real(REPLAY_TIME));
     let mut scripts = suspected_schedules(original, window_ms.unwrap_or((u64::MAX, u64::MAX)), span_ms);
-    for script in &mut scripts {
-        rescale(&mut script.faults, script.asked.time.as_mut(), speed, Speed::REAL);
-        script.asked.time = Some(script.asked.time.map_or(REPLAY_TIME, |time| time.min(REPLAY_TIME)));
+    for schedule in &mut scripts {
+        rescale(&mut schedule.entries, schedule.options.time.as_mut(), speed, Speed::REAL);
+        schedule.options.time = Some(schedule.options.time.map_or(REPLAY_TIME, |time| time.min(REPLAY_TIME)));
     }
     scripts
 }
 
 /// Counts the faults that began before the end of the failure's window. Without a window, any fault may be the cause.
-fn candidate_faults(original: &Script, window_ms: Option<(u64, u64)>) -> usize {
+fn candidate_faults(original: &Schedule, window_ms: Option<(u64, u64)>) -> usize {
     let until_ms = window_ms.map_or(u64::MAX, |(_, until_ms)| until_ms);
-    original.faults.iter().filter(|planned| planned.at_ms <= until_ms).count()
+    original.entries.iter().filter(|planned| planned.at_ms <= until_ms).count()
 }
 
 /// Returns whether the command that started this run has no use for a replay of its failure.
@@ -139,17 +140,17 @@ mod tests {
     #[test]
     fn the_faults_before_the_failure_are_replayed_within_the_limit() {
         let lines = (0..30).map(|at| format!("{at} episode partition seed {at} for 1\n"));
-        let original: Script = format!("set time 30s\n{}", String::from_iter(lines)).parse().unwrap();
+        let original: Schedule = format!("set time 30s\n{}", String::from_iter(lines)).parse().unwrap();
         let speed = Speed::new(10).unwrap();
         let expected =
             "set time 15s\n0 episode partition seed 19 for 10\n10 episode partition seed 20 for 10";
         assert_eq!(scripts(&original, Some((20_100, 20_900)), speed)[0], expected.parse().unwrap());
-        assert_eq!(scripts(&Script::default(), None, speed), ["set time 15s".parse().unwrap()]);
+        assert_eq!(scripts(&Schedule::default(), None, speed), ["set time 15s".parse().unwrap()]);
     }
 
     #[test]
     fn a_failure_is_said_not_to_recur_only_if_every_candidate_was_replayed() {
-        let original: Script =
+        let original: Schedule =
             "set time 30s\n1 kill n1 for 9\n20 pause n1 for 0.1\n21 kill n2 for 0.1".parse().unwrap();
         for (window_ms, expected) in [
             (None, "1 replay passed, but with only 2 of the 3 faults before the failure"),

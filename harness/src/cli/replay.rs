@@ -103,8 +103,8 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
 fn replay(args: &ReplayArgs) -> CommandResult {
     let store = Store::at(&args.store.store);
     let (run, mut original) = load(&store, &args.run, args.net)?;
-    original.other_speed = args.speed.filter(|speed| *speed != original.options.speed());
-    for pattern in &original.options.stall_at {
+    original.other_speed = args.speed.filter(|speed| *speed != original.schedule.options.speed());
+    for pattern in &original.schedule.options.stall_at {
         say(&format!("stalls are aimed at {}", printable(pattern)));
     }
     let latest = store.latest();
@@ -118,8 +118,8 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     // A trial makes up for replays that say nothing.
     for number in 1..=args.times.unwrap_or(if trial.is_some() { u32::MAX } else { planned }) {
         let times = planned.max(number);
-        let upcoming = vec![original.script.clone(); ((times - number) as usize).min(pool.jobs)];
-        let (summary, took) = match pool.run_replay(&original.script, &upcoming) {
+        let upcoming = vec![original.schedule.clone(); ((times - number) as usize).min(pool.jobs)];
+        let (summary, took) = match pool.run_replay(&original.schedule, &upcoming) {
             Ok(result) => result,
             Err(error) => {
                 fatal_error = Some(error.context(format!("replay {number} of {times}")));
@@ -199,7 +199,7 @@ pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir,
     let run = store.find(name).map_err(input_error)?;
     let choice = if run.is_routed() { Ok(router::choice()) } else { lab::choose(net) };
     let choice = choice.map_err(set_up_error)?;
-    let replay = Replay::of(&run, choice).map_err(input_error)?;
+    let replay = Replay::of(&run).map_err(input_error)?;
     Ok((run, replay))
 }
 

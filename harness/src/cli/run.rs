@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use crate::plan::FaultSelection;
+use crate::plan::Schedule;
 use clap::{Args, Command, Id};
 use ordeal_harness_core::internal::spec::{self, Checks, Environment, Request, ScheduleFile, TestSpec};
 use ordeal_harness_core::internal::{KindSet, Memories, NodeNames, Requirement};
@@ -15,7 +16,6 @@ use super::scenarios::{self, ScenarioOptions};
 use super::settings::Flags;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time};
 use crate::lab::NetChoice;
-use crate::plan::Overrides;
 use crate::report::text;
 use crate::rng::fresh_seed;
 use crate::run::replay::delegate;
@@ -110,13 +110,13 @@ pub(super) fn execute(args: &RunArgs) -> CommandResult {
     if args.scenario.is_empty() {
         return execute_request(args.request()?, &args.output, |summary| summary);
     }
-    let overrides = &args.settings.0.overrides;
+    let flags = &args.settings.0;
     let options = ScenarioOptions {
         scenarios: scenarios::named(&args.scenario)?,
-        seed: overrides.seed.unwrap_or_else(fresh_seed),
+        seed: flags.seed.unwrap_or_else(fresh_seed),
         store: args.store.store.clone(),
-        node_bin: spec::node_bin(overrides)?,
-        node_args: overrides.node_args.clone(),
+        node_bin: spec::node_bin(flags)?,
+        node_args: flags.node_args.clone(),
         budget: args.budget(),
         json: args.output.json,
     };
@@ -129,7 +129,7 @@ pub(super) fn execute_request(
     output: &Output,
     reword: impl Fn(String) -> String,
 ) -> CommandResult {
-    if let Some(code) = delegate(&request.layer().options).map_err(set_up_error)? {
+    if let Some(code) = delegate(&request.options()).map_err(set_up_error)? {
         return Ok(ExitCode::from(code));
     }
     let spec = resolve(request)?;
@@ -140,16 +140,12 @@ pub(super) fn execute_request(
     }
     if output.dry_run {
         let plan = spec.plan();
-        let options = &spec.options;
-        let Overrides { node_bin, node_args, .. } = spec.overrides();
-        let node = Overrides { node_bin, node_args, ..Overrides::default() };
-        let mut json = serde_json::json!(plan);
-        options.workload.iter().for_each(|name| json["settings"]["workload"] = name.as_str().into());
+        if output.json {
+            return print_json(&serde_json::json!(plan), 0);
+        }
         let names = NodeNames::of(&spec.adapter.capabilities(&plan.settings));
-        return match output.json {
-            true => print_json(&json, 0),
-            false => print(&names.annotate(&options.schedule(&format!("{node}{plan}\n"))), 0),
-        };
+        let schedule = Schedule { options: spec.stored_options(), entries: plan.entries.clone() };
+        return print(&names.annotate(&format!("{schedule}{}\n", plan.remark())), 0);
     }
     let mut ended = execute_spec(&spec).map_err(set_up_error)?;
     if let Ended::Here(summary) = &mut ended {
@@ -166,11 +162,11 @@ pub(super) fn execute_request(
 
 /// Chooses the seed and the adapter, and resolves a test.
 pub(super) fn resolve(request: Request) -> Result<TestSpec, Failure> {
-    let mut layer = request.layer();
-    let seed = *layer.overrides.seed.get_or_insert_with(fresh_seed);
+    let mut options = request.options();
+    let seed = *options.seed.get_or_insert_with(fresh_seed);
     // A schedule has the parameters that its run drew.
-    let adapter = adapter(&mut layer.options, request.schedule.is_none().then_some(seed))?;
-    spec::resolve(request, adapter, layer)
+    let adapter = adapter(&mut options, request.schedule.is_none().then_some(seed))?;
+    spec::resolve(request, adapter, options)
 }
 
 impl RunArgs {

@@ -13,11 +13,11 @@ use super::{CommandResult, StoreArgs, input_error, set_up_error, time};
 use crate::artifacts::{LATEST, Reproduction, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
-use crate::plan::{Options, Script, seconds, timed_families};
+use crate::plan::{Options, Schedule, seconds, timed_families};
 use crate::run::pool::Pool;
 use crate::run::progress::{explain, say};
 use crate::run::replay::{Replay, has, shown_ms, window_ms};
-use crate::shrink::conditions::{self, Candidate, Schedule, UsualParameters};
+use crate::shrink::conditions::{self, Candidate, UsualParameters};
 use crate::shrink::{Oracle, Rate, Shrunk, Trial, shrink};
 use crate::system::ExternalSystem;
 
@@ -68,10 +68,11 @@ struct Replayer<'a> {
     signature: Option<&'a str>,
     /// The run being shrunk, and the options of the schedule that it gets.
     run: &'a RunDir,
-    options: Options,
+    /// The options of the run's own schedule.
+    stored: &'a Options,
     /// The last failing replay, which is the only one that is kept.
     last_failed: Option<String>,
-    upcoming: Option<Vec<Script>>,
+    upcoming: Option<Vec<Schedule>>,
     /// The replays of each schedule, by its text.
     measured: BTreeMap<String, Reproduction>,
     until: Instant,
@@ -99,7 +100,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         )));
     }
     // A change of members or shards cannot simply be made again.
-    let faults = &original.script.faults;
+    let faults = &original.schedule.entries;
     if !has_episodes(faults)
         && timed_families(faults).iter().any(|kind| kind.is_change() || kind.is_of_groups())
     {
@@ -109,27 +110,25 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     if args.signature.is_some() && matches!(run.state(), Ok(RunState::Judged(it)) if it.findings.len() > 1) {
         (original.kind, original.window_ms) = (None, None);
     }
-    original.options.repeat = original.window_ms.map(|_| true);
-    let mut options = run.read_options().map_err(input_error)?;
-    options.repeat = original.options.repeat;
+    original.schedule.options.repeat = original.window_ms.map(|_| true);
+    let stored = run.read_options().map_err(input_error)?;
     let replays = run.path().join("replays");
     let pool = Pool::new(&original, args.net, replays.clone(), args.jobs).map_err(set_up_error)?;
     say(&format!("looking for {} with {} replays at a time", original.failure(), pool.jobs));
     // The run's copy of the system file has the drawn values, so only the file itself knows the usual ones.
-    let usual = usual_parameters(&options);
-    let whole = Schedule { script: original.script.clone(), options: original.options.clone() };
+    let usual = usual_parameters(&stored);
     let (last_failed, upcoming, measured, fatal_error) = Default::default();
     let mut replayer = Replayer {
         original: &original,
         signature: args.signature.as_deref(),
         pool,
         run: &run,
-        options,
+        stored: &stored,
         last_failed,
         upcoming,
         measured,
         until,
-        reserved: if conditions::simpler(&whole, &usual).is_empty() {
+        reserved: if conditions::simpler(&original.schedule, &usual).is_empty() {
             Duration::ZERO
         } else {
             args.budget / CONDITIONS_DIVISOR
@@ -137,11 +136,11 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         replay_count: 0,
         fatal_error,
     };
-    let mut shrunk = shrink(&original.script, &mut replayer);
+    let mut shrunk = shrink(&original.schedule, &mut replayer);
     if let Some(shrunk) = &mut shrunk {
         replayer.reduce_conditions(shrunk, &usual);
     }
-    let Replayer { pool, options, last_failed, measured, replay_count, fatal_error, .. } = replayer;
+    let Replayer { pool, last_failed, measured, replay_count, fatal_error, .. } = replayer;
     let interrupted = pool.is_interrupted().then_some(Cause::Interrupted.code());
     drop(pool);
     remove_others(&replays, last_failed.as_deref());
@@ -152,13 +151,14 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         let text = format!("none of {replay_count} replays reproduced {}\n", original.failure());
         return print(&text, interrupted.unwrap_or(Cause::Undecided.code()));
     };
-    let measured = measured.get(&shrunk.script.to_string()).copied().unwrap_or_default();
-    run.write_shrunk_with(&shrunk.script, &options, &shrunk.to_string())
+    let measured = measured.get(&shrunk.schedule.to_string()).copied().unwrap_or_default();
+    let schedule = with_original_paths(&shrunk.schedule, &stored);
+    run.write_shrunk(&schedule, &shrunk.to_string())
         .and_then(|()| run.add_reproduction(&run.shrunk(), measured))
         .map_err(set_up_error)?;
-    let command = command(&run.shrunk().display().to_string(), original.requirements(&shrunk.script));
-    let (schedule, per_minute) =
-        (run.names().annotate(&options.schedule(&shrunk.script)), measured.per_minute());
+    let command = command(&run.shrunk().display().to_string(), original.requirements(&shrunk.schedule));
+    let schedule = run.names().annotate(&schedule.to_string());
+    let per_minute = measured.per_minute();
     let text =
         format!("{schedule}\n`{command}` runs it, and fails {per_minute:.1} times a minute\n{shrunk}\n");
     print(&text, interrupted.unwrap_or(0))
@@ -169,6 +169,15 @@ pub(super) fn command<'a>(file: &str, required: impl Iterator<Item = &'a Require
     required.fold(format!("ordeal run --schedule {}", shell_word(file)), |command, required| {
         format!("{command} --require {}", shell_word(&required.to_string()))
     })
+}
+
+/// Undoes what a replay changes in a run's schedule: it takes the run's copies of files, and stalls the suspects.
+fn with_original_paths(replayed: &Schedule, stored: &Options) -> Schedule {
+    let mut schedule = replayed.clone();
+    schedule.options.system.clone_from(&stored.system);
+    schedule.options.upgrade_from.clone_from(&stored.upgrade_from);
+    schedule.options.stall_at.clone_from(&stored.stall_at);
+    schedule
 }
 
 /// Removes the replays that were abandoned. A failure to do so only wastes space.
@@ -203,39 +212,26 @@ impl Replayer<'_> {
     /// Drops the drawn conditions that the reduced schedule does not need.
     fn reduce_conditions(&mut self, shrunk: &mut Shrunk, usual: &UsualParameters) {
         self.reserved = Duration::ZERO;
-        let start = Schedule { script: shrunk.script.clone(), options: self.original.options.clone() };
-        // The measurements of one schedule under different options must stay apart.
-        let mut by_options =
-            BTreeMap::from([(start.options.to_string(), std::mem::take(&mut self.measured))]);
-        let reduced = conditions::reduce(&start, usual, shrunk.rate, |candidate| {
-            let options = candidate.schedule.options.to_string();
-            self.measured = by_options.remove(&options).unwrap_or_default();
-            let rate = self.measure(candidate);
-            by_options.insert(options, std::mem::take(&mut self.measured));
-            rate
-        });
-        let (Schedule { script, options }, rate) = reduced.unwrap_or((start, shrunk.rate));
-        self.measured = by_options.remove(&options.to_string()).unwrap_or_default();
-        self.options.mix = options.mix;
-        self.options.action = options.action;
-        self.options.set = options.set;
-        shrunk.script = script;
-        shrunk.rate = rate;
+        let reduced =
+            conditions::reduce(&shrunk.schedule, usual, shrunk.rate, |candidate| self.measure(candidate));
+        if let Some((schedule, rate)) = reduced {
+            shrunk.schedule = schedule;
+            shrunk.rate = rate;
+        }
         shrunk.plays = self.replay_count;
     }
 
     /// Returns how often a candidate fails, or `None` if the budget is used up.
     fn measure(&mut self, Candidate { change, schedule }: &Candidate) -> Option<Rate> {
         let mut rate = Rate::default();
-        self.pool.set_options(&schedule.options);
         for _ in 0..conditions::REPLAYS {
-            if !self.has_time_for(&schedule.script) {
+            if !self.has_time_for(schedule) {
                 return None;
             }
             if rate.plays == 0 {
                 say(&printable(&format!("trying {change}")));
             }
-            match self.run_one(&schedule.script) {
+            match self.run_one(schedule) {
                 Ok(trial) => rate.note(trial?.failed),
                 // A run refuses, for example, a cluster without a node that a fault names.
                 Err(error) => {
@@ -248,31 +244,31 @@ impl Replayer<'_> {
     }
 
     /// The first replay runs whatever the budget, and no other starts that would end after it.
-    fn has_time_for(&self, script: &Script) -> bool {
+    fn has_time_for(&self, schedule: &Schedule) -> bool {
         let needed =
-            if self.replay_count > 0 { script.asked.time.unwrap_or_default() } else { Duration::ZERO };
+            if self.replay_count > 0 { schedule.options.time.unwrap_or_default() } else { Duration::ZERO };
         let reserved = if self.last_failed.is_some() { self.reserved } else { Duration::ZERO };
         Instant::now() + needed + reserved < self.until && !self.pool.is_interrupted()
     }
 
     /// Runs a schedule, retrying if its faults could not be injected: such a replay is inconclusive.
-    fn run_with_retries(&mut self, script: &Script) -> anyhow::Result<(Summary, Duration)> {
+    fn run_with_retries(&mut self, schedule: &Schedule) -> anyhow::Result<(Summary, Duration)> {
         // A sequential test usually needs the same schedule again.
-        let mut upcoming = self.upcoming.take().unwrap_or_else(|| vec![script.clone(); self.pool.jobs]);
+        let mut upcoming = self.upcoming.take().unwrap_or_else(|| vec![schedule.clone(); self.pool.jobs]);
         upcoming.truncate(self.pool.jobs);
         for _ in 1..TRIES {
-            let (summary, took) = self.pool.run_replay(script, &upcoming)?;
+            let (summary, took) = self.pool.run_replay(schedule, &upcoming)?;
             if has(&summary, Cause::Interrupted.code()) || !self.original.is_inconclusive(&summary) {
                 return Ok((summary, took));
             }
             // This includes the nodes' data. A failure to remove it only wastes space.
             let _ = std::fs::remove_dir_all(summary.dir);
         }
-        self.pool.run_replay(script, &upcoming)
+        self.pool.run_replay(schedule, &upcoming)
     }
 
-    fn run_one(&mut self, script: &Script) -> anyhow::Result<Option<Trial>> {
-        let (summary, took) = self.run_with_retries(script)?;
+    fn run_one(&mut self, schedule: &Schedule) -> anyhow::Result<Option<Trial>> {
+        let (summary, took) = self.run_with_retries(schedule)?;
         if has(&summary, Cause::Interrupted.code()) {
             return Ok(None);
         }
@@ -286,13 +282,13 @@ impl Replayer<'_> {
         };
         // The final reads may be the first to miss a write, long after the fault that lost it.
         let window =
-            diagnosis.as_ref().and_then(|it| window_ms(&dir, it)).filter(|_| has_episodes(&script.faults));
+            diagnosis.as_ref().and_then(|it| window_ms(&dir, it)).filter(|_| has_episodes(&schedule.entries));
         let at_ms = match window {
             _ if !failed || problems.len() > 1 => None,
             Some((from_ms, until_ms)) => Some(if until_ms < summary.clients_ms { until_ms } else { from_ms }),
             None => shown_ms(dir.path(), &summary)?,
         };
-        let measured = self.measured.entry(script.to_string()).or_default();
+        let measured = self.measured.entry(schedule.to_string()).or_default();
         measured.note(failed, millis(took));
         let end = match diagnosis.as_ref().and_then(|it| it.kinds.first()) {
             _ if failed => "failed".to_owned(),
@@ -300,7 +296,7 @@ impl Replayer<'_> {
             None => "did not fail".to_owned(),
         };
         let (so_far, left) = (*measured, self.until.saturating_duration_since(Instant::now()).as_secs());
-        let (number, what) = (self.replay_count, self.describe(script));
+        let (number, what) = (self.replay_count, self.describe(schedule));
         say(&format!(
             "replay {number}: {what}: {end}, {} of {} so far; {left} s left",
             so_far.failed, so_far.replays
@@ -314,17 +310,17 @@ impl Replayer<'_> {
     }
 
     /// Describes a schedule: `2 episodes, 3 rounds in 24.000 s`.
-    fn describe(&self, script: &Script) -> String {
-        let (count, time_ms) = (script.faults.len(), script.asked.settings(0, Vec::new()).time_ms);
-        let noun = if has_episodes(&script.faults) { "episode" } else { "fault" };
-        let rounds = repeated(&script.faults, time_ms).len() / count.max(1);
-        let rounds = if self.options.repeat.is_some() && rounds > 1 {
+    fn describe(&self, schedule: &Schedule) -> String {
+        let (count, time_ms) = (schedule.entries.len(), schedule.options.settings().time_ms);
+        let noun = if has_episodes(&schedule.entries) { "episode" } else { "fault" };
+        let rounds = repeated(&schedule.entries, time_ms).len() / count.max(1);
+        let rounds = if schedule.options.repeat.is_some() && rounds > 1 {
             format!(", {rounds} rounds")
         } else {
             String::new()
         };
-        let load = |script: &Script| script.asked.clients.zip(script.asked.keys);
-        let load = load(script).filter(|own| Some(*own) != load(&self.original.script));
+        let load = |schedule: &Schedule| schedule.options.clients.zip(schedule.options.keys);
+        let load = load(schedule).filter(|own| Some(*own) != load(&self.original.schedule));
         let load =
             load.map(|(clients, keys)| format!(" (clients: {clients}, keys: {keys})")).unwrap_or_default();
         format!("{}{rounds} in {}{load}", counted(count, noun), seconds(time_ms))
@@ -332,29 +328,30 @@ impl Replayer<'_> {
 }
 
 impl Oracle for Replayer<'_> {
-    fn play(&mut self, script: &Script) -> Option<Trial> {
-        if !self.has_time_for(script) {
+    fn play(&mut self, schedule: &Schedule) -> Option<Trial> {
+        if !self.has_time_for(schedule) {
             return None;
         }
-        self.run_one(script).unwrap_or_else(|error| {
+        self.run_one(schedule).unwrap_or_else(|error| {
             self.fatal_error = Some(error);
             None
         })
     }
 
-    fn keep(&mut self, best: &Script) {
-        let remark = format!("{} of {} faults so far", best.faults.len(), self.original.script.faults.len());
-        if let Err(error) = self.run.write_shrunk_with(best, &self.options, &remark) {
+    fn keep(&mut self, best: &Schedule) {
+        let remark =
+            format!("{} of {} faults so far", best.entries.len(), self.original.schedule.entries.len());
+        if let Err(error) = self.run.write_shrunk(&with_original_paths(best, self.stored), &remark) {
             say(&explain(&error.into()));
         }
         say(&format!("best so far: {}", self.describe(best)));
         let names = self.run.names();
-        for planned in best.faults.iter().take(LINES_SHOWN) {
+        for planned in best.entries.iter().take(LINES_SHOWN) {
             say(&printable(names.annotate(&format!("  {planned}")).trim_end()));
         }
     }
 
-    fn expect(&mut self, upcoming: Vec<Script>) {
+    fn expect(&mut self, upcoming: Vec<Schedule>) {
         self.upcoming = Some(upcoming);
     }
 

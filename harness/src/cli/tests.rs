@@ -11,7 +11,7 @@ use super::*;
 use crate::artifacts::{EventLog, RunDir, RunVerdict, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::{Choice, LabKind};
-use crate::plan::{FaultKind, Overrides, Plan, Script};
+use crate::plan::{FaultKind, Options, Plan, Schedule};
 use crate::run::replay::Replay;
 use crate::verdict::{RunFacts, conclude};
 
@@ -412,10 +412,10 @@ fn a_replay_that_missed_faults_is_inconclusive() {
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("null")));
     let failed = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
     run.write_summary(&failed).unwrap();
-    run.write_schedule(&Script { asked: Overrides::of(&plan().settings), faults: plan().entries }, "")
+    run.write_schedule(&Schedule { options: Options::of(&plan().settings), entries: plan().entries }, "")
         .unwrap();
     let choice = Choice { kind: LabKind::Proxy, why: String::new(), pids: false, impairment_obstacle: None };
-    let original = Replay::of(&run, choice).unwrap();
+    let original = Replay::of(&run).unwrap();
     let mut other = Summary { exit: 0, findings: vec![], ..failed.clone() };
     assert!(!original.is_inconclusive(&other), "it had its faults, and did not fail");
     other.faults[0].missed = 1;

@@ -1,6 +1,6 @@
 //! Durations and points in time as flags.
 
-pub(super) use crate::plan::span as parse;
+pub(super) use ordeal_client::duration::parse;
 
 /// Parses a time since the start of a history, such as `12.55s`, into nanoseconds.
 pub(super) fn moment(text: &str) -> Result<u64, String> {

@@ -12,18 +12,11 @@ use super::files::{Files, file_name, normalize};
 use super::left_out;
 use super::paths::{self, Layout};
 use super::redact::Redactor;
-use crate::plan::{Options, Script};
+use crate::plan::Schedule;
 
 /// The directory of the system's files in an export.
 const DIR: &str = "system";
 pub(super) const REPRODUCE: &str = "reproduce";
-
-/// A schedule, or the settings of a crash test.
-#[derive(Clone)]
-pub(crate) struct Schedule {
-    pub(crate) script: Script,
-    pub(crate) options: Options,
-}
 
 /// A schedule and the files that it needs.
 pub(super) struct Bundle {
@@ -44,23 +37,11 @@ pub(super) struct Bundle {
     pub(super) needs_input: bool,
 }
 
-impl Schedule {
-    pub(super) fn read(path: &Path) -> anyhow::Result<Schedule> {
-        let read = || anyhow::Ok(Script::with_options(&fs::read_to_string(path)?)?);
-        let (script, options) = read().with_context(|| path.display().to_string())?;
-        Ok(Schedule { script, options })
-    }
-
-    pub(super) fn text(&self) -> String {
-        self.options.schedule(&self.script)
-    }
-}
-
 impl Bundle {
     /// Collects the files. `stored` is the directory with the system file that was in effect.
     pub(super) fn of(stored: &Path, mut original: Schedule, included: &[PathBuf]) -> anyhow::Result<Bundle> {
         let (mut files, mut table, mut older) = (Files::default(), None, None);
-        let Schedule { script, options } = &mut original;
+        let options = &mut original.options;
         let path = stored.join(FILE_NAME);
         if path.exists() {
             let (read, here) = read_system_file(&path).with_context(|| path.display().to_string())?;
@@ -70,10 +51,10 @@ impl Bundle {
             if let Ok((read, _)) = read_system_file(&stored.join(UPGRADE_FILE_NAME)) {
                 paths::collect_table(&mut files, older.insert(read));
             }
-        } else if let Some(path) = &script.asked.node_bin {
+        } else if let Some(path) = &options.node_bin {
             files = Files::new(&path.with_file_name("."));
             files.add(&normalize(path));
-            script.asked.node_args.iter().for_each(|argument| paths::collect_argument(&mut files, argument));
+            options.node_args.iter().for_each(|argument| paths::collect_argument(&mut files, argument));
         }
         for path in included {
             let hint = "hint: name a file or directory that the system file or the node's program needs";
@@ -125,10 +106,10 @@ impl Bundle {
     ) -> anyhow::Result<()> {
         self.write_files(&out.join(DIR), redactor)?;
         // The other settings are our own words, which a variable may hold by chance.
-        for text in self.schedule.script.asked.node_args.iter_mut().chain(&mut self.schedule.options.set) {
+        for text in self.schedule.options.node_args.iter_mut().chain(&mut self.schedule.options.set) {
             *text = redactor.text(text);
         }
-        secrets::write(out.join(name), self.schedule.text())?;
+        secrets::write(out.join(name), self.schedule.to_string())?;
         let system_files = [FILE_NAME, UPGRADE_FILE_NAME].map(|name| format!("{DIR}/{name}"));
         self.notes.extend(left_out::of_settings(out, &[name, &system_files[0], &system_files[1]]));
         write_script(out, command)
@@ -148,7 +129,8 @@ impl Bundle {
     }
 
     fn point_at_copies(&mut self) {
-        let (layout, Schedule { script, options }) = (Layout::of(&self.files), &mut self.schedule);
+        let layout = Layout::of(&self.files);
+        let options = &mut self.schedule.options;
         let (here, mut removed) = (layout.place(&self.files.here), Vec::new());
         if self.table.is_some() {
             options.system = Some(format!("{DIR}/{FILE_NAME}"));
@@ -157,13 +139,13 @@ impl Bundle {
                 table
                     .extend(here.file_name().map(|_| ("here".to_owned(), here.display().to_string().into())));
             }
-        } else if let Some(path) = &mut script.asked.node_bin {
+        } else if let Some(path) = &mut options.node_bin {
             let base = PathBuf::from_iter(Path::new(DIR).iter().chain(&here));
             if !self.files.copied.contains(&normalize(path)) {
                 removed.push(format!("Pass the executable {} to `ordeal run --node-bin`.", file_name(path)));
             }
             *path = base.join(file_name(path));
-            for argument in &mut script.asked.node_args {
+            for argument in &mut options.node_args {
                 *argument = layout.rewrite(argument, &base.to_string_lossy());
             }
         }

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::{env, fs};
 
+use crate::plan::Schedule;
 use anyhow::{Context, anyhow};
 use ordeal_harness_core::internal::copy_tree;
 use tempfile::TempDir;
 
-use super::bundle::{Bundle, Schedule};
+use super::bundle::Bundle;
 use crate::exit::Cause;
 use crate::run::child;
 use crate::run::progress::say;
@@ -79,10 +80,10 @@ impl Trial {
 
     fn start(&self, schedule: &Schedule) -> anyhow::Result<()> {
         let mut schedule = schedule.clone();
-        schedule.script.faults.clear();
+        schedule.entries.clear();
         (schedule.options.repeat, schedule.options.upgrade_from, schedule.options.memory) =
             (None, None, None);
-        fs::write(self.dir.path().join("trial"), schedule.text())?;
+        fs::write(self.dir.path().join("trial"), schedule.to_string())?;
         let output = self.run("run", &["--schedule", "trial", "--time", RUN_TIME])?;
         let summary: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let mut findings = summary["findings"].as_array().into_iter().flatten();

@@ -3,13 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::plan::Schedule;
 use anyhow::Context;
 use ordeal_harness_core::internal::crash_test::{COMMANDS, CRASH_TESTS, Needs, RECORDING_LOG, SETTINGS};
 use ordeal_harness_core::internal::{copy_tree, secrets};
 use regex_lite::Regex;
 use serde::Deserialize;
 
-use super::bundle::{Bundle, Schedule};
+use super::bundle::Bundle;
 use super::check::{SetUp, Trial};
 use super::files::file_name;
 use super::redact::Redactor;
@@ -81,7 +82,7 @@ impl CrashExport {
         if self.dir.join(COMMANDS).exists() {
             return commands::write(&self.dir, out, included, test.and_then(|mut test| test.findings.pop()));
         }
-        let mut schedule = Schedule::read(&self.dir.join(SETTINGS))?;
+        let mut schedule = Schedule::load(&self.dir.join(SETTINGS))?;
         // The export is tried with a run, which must not change real files either.
         schedule.options.confined = Some(true);
         let mut bundle = Bundle::of(&self.dir, schedule, included)?;

@@ -54,7 +54,7 @@ pub(super) fn settings(
     // A list of choices has the one in effect first.
     let current = |value: &toml::Value| value.get(0).unwrap_or(value).to_string();
     all.extend(parameters.map(|(name, value)| ("parameter", format!("{name} = {}", current(value)))));
-    all.extend(bundle.schedule.script.asked.node_args.iter().map(|argument| ("argument", argument.clone())));
+    all.extend(bundle.schedule.options.node_args.iter().map(|argument| ("argument", argument.clone())));
     join(&["## Versions and settings".to_owned(), block(&rows(all), redactor)])
 }
 

@@ -4,11 +4,12 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use crate::plan::Schedule;
 use anyhow::Context;
 use ordeal_harness_core::internal::diagnosis::data_rows;
 use ordeal_harness_core::internal::{ProblemKind, RunResult, html_filtered, repeat};
 
-use super::bundle::{Bundle, REPRODUCE, Schedule};
+use super::bundle::{Bundle, REPRODUCE};
 use super::check::Trial;
 use super::redact::Redactor;
 use super::{Written, copy_lines, markdown};
@@ -40,7 +41,7 @@ impl<'a> RunExport<'a> {
         Ok(RunExport {
             run,
             result: RunResult::of(summary).diagnosed(),
-            schedule: Schedule::read(&path)?,
+            schedule: Schedule::load(&path)?,
             is_shrunk,
             rate: run.read_reproduction(&path),
         })
@@ -112,7 +113,7 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
 
     blocks.push(instructions);
     blocks.push("The faults of that schedule:".to_owned());
-    let faults = Vec::from_iter(export.schedule.script.faults.iter().map(ToString::to_string));
+    let faults = Vec::from_iter(export.schedule.entries.iter().map(ToString::to_string));
     let faults = Vec::from_iter(export.run.names().annotate(&faults.join("\n")).lines().map(str::to_owned));
     blocks.push(block(if faults.is_empty() { vec!["none".to_owned()] } else { faults }));
 
@@ -139,7 +140,7 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
 fn expectation(export: &RunExport<'_>) -> String {
     let result = &export.result;
     let kind = result.problems.first().map_or(ProblemKind::Other, |first| first.kind);
-    let workload = export.run.workload_name(&result.summary.settings);
+    let workload = result.summary.settings.workload.to_string();
     let models =
         Vec::from_iter(export.schedule.options.consistency_models.iter().map(ToString::to_string)).join(", ");
     match kind {
@@ -184,7 +185,7 @@ fn settings(export: &RunExport<'_>, bundle: &Bundle, redactor: &Redactor) -> Str
             "cluster",
             format!("nodes: {}, clients: {}, seed: {}", settings.nodes, settings.clients, settings.seed),
         ),
-        ("workload", export.run.workload_name(settings)),
+        ("workload", settings.workload.to_string()),
         ("faults", Vec::from_iter(settings.faults.iter().map(ToString::to_string)).join(", ")),
     ];
     rows.extend(coverage.as_ref().and_then(|coverage| coverage.roles_row()));

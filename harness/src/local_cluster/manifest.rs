@@ -7,7 +7,7 @@ use ordeal_client::wire::{ClusterId, MEMBERS_MAX, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{UpArgs, WRITABLE};
-use crate::plan::Overrides;
+use crate::plan::Options;
 use crate::rng::fresh_cluster_id;
 use crate::run::progress::say;
 
@@ -135,17 +135,17 @@ impl ClusterManifest {
     }
 
     /// Returns the settings with which a run has such a cluster.
-    pub(super) fn overrides(&self, node_bin: Option<&Path>, is_store: bool) -> Overrides {
+    pub(super) fn options(&self, node_bin: Option<&Path>, is_store: bool) -> Options {
         let of_store = |value: u32| if is_store { Some(value) } else { None };
         let nodes = self.node_ids().last().map_or(self.nodes, |node| node.0);
-        Overrides {
+        Options {
             nodes: Some(nodes),
             groups: of_store(self.groups),
             replicas: self.replicas.map(|replicas| replicas.min(nodes)),
             shards: of_store(self.shards),
             node_bin: node_bin.and_then(|path| std::path::absolute(path).ok()),
             node_args: self.node_args.clone(),
-            ..Overrides::default()
+            ..Options::default()
         }
     }
 

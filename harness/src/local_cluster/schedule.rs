@@ -9,45 +9,44 @@ use ordeal_harness_core::internal::{CALM_MS, FILE_NAME, NodeNames};
 
 use super::control::{self, Request};
 use super::dir_flag;
-use crate::plan::{Entry, Options, Overrides, Script};
+use crate::plan::{Entry, Options, Schedule};
 use crate::system::{ExternalSystem, System};
 
 const FILE: &str = "faults.schedule";
 
 pub(super) struct ScheduleFile {
     path: PathBuf,
-    overrides: Overrides,
     options: Options,
     names: NodeNames,
 }
 
 impl ScheduleFile {
-    /// `overrides` describe the cluster.
+    /// `options` describe the cluster.
     pub(super) fn new(
         dir: &Path,
-        overrides: Overrides,
+        mut options: Options,
         system: Option<&ExternalSystem>,
     ) -> anyhow::Result<Self> {
-        let (mut options, mut names) = (Options::default(), NodeNames::default());
+        let mut names = NodeNames::default();
         if let Some(system) = system {
             options.system = Some(std::path::absolute(dir.join(FILE_NAME))?.display().to_string());
             names = NodeNames::of(&system.capabilities());
         }
-        Ok(ScheduleFile { path: dir.join(FILE), overrides, options, names })
+        Ok(ScheduleFile { path: dir.join(FILE), options, names })
     }
 
     /// Follows a change of the cluster's nodes. A run numbers its own without gaps.
     pub(super) fn set_nodes(&mut self, nodes: &[NodeId]) {
-        self.overrides.nodes = nodes.last().map(|node| node.0);
+        self.options.nodes = nodes.last().map(|node| node.0);
     }
 
     /// The schedule of the last start stays until this one has a fault.
     pub(super) fn save(&self, faults: Vec<Entry>) -> anyhow::Result<()> {
         let Some(end_ms) = faults.iter().map(Entry::until_ms).max() else { return Ok(()) };
         let time = Some(Duration::from_secs((end_ms + CALM_MS).div_ceil(1_000)));
-        let script = Script { asked: Overrides { time, ..self.overrides.clone() }, faults };
+        let schedule = Schedule { options: Options { time, ..self.options.clone() }, entries: faults };
         let temporary = self.path.with_added_extension("new");
-        std::fs::write(&temporary, self.names.annotate(&self.options.schedule(&script)))
+        std::fs::write(&temporary, self.names.annotate(&schedule.to_string()))
             .and_then(|()| std::fs::rename(&temporary, &self.path))
             .with_context(|| format!("write {}", self.path.display()))
     }

@@ -156,8 +156,8 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     };
     let _published = if is_inside() { None } else { Some(publish(lab.members())?) };
     let current = manifest.with_node_args(&args.node_arg);
-    let overrides = current.overrides(args.node_bin.as_deref(), external.is_none());
-    let mut schedule = ScheduleFile::new(&args.dir, overrides, external.as_ref())?;
+    let run_options = current.options(args.node_bin.as_deref(), external.is_none());
+    let mut schedule = ScheduleFile::new(&args.dir, run_options, external.as_ref())?;
     let has_run = match external {
         Some(_) => Cluster::is_set_up(&args.dir),
         None => manifest.node_ids().iter().any(|node| args.dir.join(node.to_string()).exists()),

@@ -245,7 +245,7 @@ impl FromStr for Time {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match millis(crate::plan::span(text)?) {
+        match millis(ordeal_client::duration::parse(text)?) {
             ms @ 1_000..=TIME_MS_MAX => Ok(Time(ms)),
             _ => Err("expected a time from 1s to 720h".to_owned()),
         }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::config::{Settings, flag_name};
 use super::record::{Group, Recipe, Record, Triage, by_signature, is_bug, is_inconclusive};
 use super::trend::{LUCK_MAX, Trend};
-use crate::plan::Script;
+use crate::plan::Schedule;
 use ordeal_harness_core::internal::millis;
 use ordeal_harness_core::internal::secrets;
 use ordeal_harness_core::internal::spec::Checks;
@@ -58,16 +58,16 @@ impl Recipe {
 
     /// The number of faults or episodes in the schedule.
     pub(super) fn faults(&self) -> Option<usize> {
-        Some(self.script()?.faults.len())
+        Some(self.schedule()?.entries.len())
     }
 
     /// The time that the schedule sets, or zero.
     pub(super) fn time_ms(&self) -> u64 {
-        self.script().and_then(|script| script.asked.time).map_or(0, millis)
+        self.schedule().and_then(|schedule| schedule.options.time).map_or(0, millis)
     }
 
-    fn script(&self) -> Option<Script> {
-        Some(Script::with_options(self.schedule.as_ref()?).ok()?.0)
+    fn schedule(&self) -> Option<Schedule> {
+        self.schedule.as_ref()?.parse().ok()
     }
 
     /// Points an upgrade at tonight's older binary. Returns `None` if it needs one and tonight has none. A crash

@@ -18,7 +18,7 @@ use super::child::{self, Process, error_line, read_stderr, read_summary};
 use super::replay::Replay;
 use crate::artifacts::Summary;
 use crate::lab::NetChoice;
-use crate::plan::{Options, Script};
+use crate::plan::Schedule;
 use ordeal_harness_core::internal::secrets;
 
 const TICK: Duration = Duration::from_millis(20);
@@ -30,7 +30,6 @@ const JOBS_MAX: usize = 8;
 /// The replays that are running, or have ended and were not asked for yet.
 pub(crate) struct Pool<'a> {
     replay: &'a Replay,
-    options: Options,
     net: NetChoice,
     store: PathBuf,
     pub(crate) jobs: usize,
@@ -41,7 +40,7 @@ pub(crate) struct Pool<'a> {
 }
 
 struct Job {
-    script: Script,
+    schedule: Schedule,
     process: Process,
     since: Instant,
     took: Option<Duration>,
@@ -60,24 +59,7 @@ impl<'a> Pool<'a> {
             signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
         }
         let jobs = jobs.map_or_else(|| idle_cores().clamp(1, JOBS_MAX), usize::from);
-        Ok(Pool {
-            replay,
-            options: replay.options.clone(),
-            net,
-            store,
-            jobs,
-            abandon_at: None,
-            started: Vec::new(),
-            interrupted,
-        })
-    }
-
-    /// Changes the options of later replays, and abandons those that have started with others.
-    pub(crate) fn set_options(&mut self, options: &Options) {
-        if self.options != *options {
-            self.started.clear();
-            self.options = options.clone();
-        }
+        Ok(Pool { replay, net, store, jobs, abandon_at: None, started: Vec::new(), interrupted })
     }
 
     pub(crate) fn is_interrupted(&self) -> bool {
@@ -88,11 +70,11 @@ impl<'a> Pool<'a> {
     /// and replays of any others are abandoned.
     pub(crate) fn run_replay(
         &mut self,
-        script: &Script,
-        upcoming: &[Script],
+        schedule: &Schedule,
+        upcoming: &[Schedule],
     ) -> anyhow::Result<(Summary, Duration)> {
-        let wanted = Vec::from_iter(std::iter::once(script).chain(upcoming));
-        self.started.retain(|job| job.took.is_some() || wanted.contains(&&job.script));
+        let wanted = Vec::from_iter(std::iter::once(schedule).chain(upcoming));
+        self.started.retain(|job| job.took.is_some() || wanted.contains(&&job.schedule));
         let mut is_signalled = false;
         let (job, took) = loop {
             if let Some(deadline) = self.abandon_at {
@@ -102,13 +84,13 @@ impl<'a> Pool<'a> {
             for job in self.started.iter_mut().filter(|job| job.took.is_none()) {
                 job.took = job.process.status().map(|_| job.since.elapsed());
             }
-            let oldest = self.started.iter().position(|job| job.script == *script);
+            let oldest = self.started.iter().position(|job| job.schedule == *schedule);
             if let Some((at, took)) = oldest.and_then(|at| Some((at, self.started[at].took?))) {
                 break (self.started.remove(at), took);
             }
             for (at, &next) in wanted.iter().enumerate().filter(|_| !is_signalled) {
                 let running = self.started.iter().filter(|job| job.took.is_none()).count();
-                let copies = self.started.iter().filter(|job| job.script == *next).count();
+                let copies = self.started.iter().filter(|job| job.schedule == *next).count();
                 if copies <= wanted[..at].iter().filter(|it| **it == next).count()
                     && (at == 0 || running < self.jobs)
                 {
@@ -126,16 +108,17 @@ impl<'a> Pool<'a> {
         Ok((summary, took))
     }
 
-    fn start(&self, script: &Script) -> anyhow::Result<Job> {
+    fn start(&self, schedule: &Schedule) -> anyhow::Result<Job> {
         let dir = tempfile::tempdir()?;
-        let (schedule, mut command) = (dir.path().join("schedule"), child::command("run"));
-        secrets::write(&schedule, self.options.schedule(script))?;
-        command.arg("--json").arg("--schedule").arg(schedule).args(self.replay.flags(script));
+        let path = dir.path().join("schedule");
+        let mut command = child::command("run");
+        secrets::write(&path, schedule.to_string())?;
+        command.arg("--json").arg("--schedule").arg(path).args(self.replay.flags(schedule));
         command.args(self.net.to_possible_value().map(|net| format!("--net={}", net.get_name())));
         let process = Process::spawn(command, dir.path(), &self.store)?;
         // The process removes it from now on.
         let _ = dir.keep();
-        Ok(Job { script: script.clone(), process, since: Instant::now(), took: None })
+        Ok(Job { schedule: schedule.clone(), process, since: Instant::now(), took: None })
     }
 }
 

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::plan::Options;
 use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_harness_core::internal::spec::{FileAdapter, Layer};
+use ordeal_harness_core::internal::spec::FileAdapter;
 use ordeal_harness_core::internal::{
     PROBE_KEY, error_excerpt, nanos, one_line, probe_write, registry, trial, try_commands, try_jobs,
 };
@@ -42,11 +43,11 @@ pub(crate) fn check(file: &FileAdapter, passed: &dyn Fn(&str, &str)) -> anyhow::
     }
     let system = &file.system;
     // Commands need a cluster of their own, and are checked only if they are the default workload.
-    let default = file.defaults.options.workload.as_deref().unwrap_or_default();
-    let mut layer = file.defaults.clone();
-    file.fill_command_defaults(default, &mut layer);
-    layer.fill_aimed_defaults();
-    let settings = layer.settings();
+    let default = file.defaults.settings().workload;
+    let mut options = file.defaults.clone();
+    file.fill_command_defaults(default.as_str(), &mut options);
+    options.fill_aimed_defaults();
+    let settings = options.settings();
     settings.check()?;
     system.check_size(settings.nodes)?;
     let mut dir = tempfile::tempdir().context("create a temporary directory")?;
@@ -55,7 +56,7 @@ pub(crate) fn check(file: &FileAdapter, passed: &dyn Fn(&str, &str)) -> anyhow::
         true => try_commands(system, &settings, dir.path(), start)
             .with_context(|| format!("workload commands\nhint: the logs are in {}", dir.path().display()))
             .map(|done| passed("commands", &done)),
-        false => start().and_then(|cluster| check_cluster(file, &cluster, &layer, dir.path(), passed)),
+        false => start().and_then(|cluster| check_cluster(file, &cluster, &options, dir.path(), passed)),
     };
     // Error messages refer to the logs.
     dir.disable_cleanup(result.is_err());
@@ -97,11 +98,11 @@ fn start_cluster(
 fn check_cluster(
     FileAdapter { system, summary, .. }: &FileAdapter,
     cluster: &Cluster,
-    layer: &Layer,
+    options: &Options,
     dir: &Path,
     passed: &dyn Fn(&str, &str),
 ) -> anyhow::Result<()> {
-    let (settings, options, capabilities) = (layer.settings(), &layer.options, system.capabilities());
+    let (settings, options, capabilities) = (options.settings(), &options, system.capabilities());
     let setup = ClientSetup {
         members: cluster.members(),
         dial: cluster.members(),
@@ -123,9 +124,9 @@ fn check_cluster(
             }
             let mut count = 0;
             if entry.is_key_value() {
-                let (mut client, script) = (system.client(setup.clone())?, script(&name));
-                perform(&mut *client, &name, &script)?;
-                count = script.len() as u64;
+                let (mut client, schedule) = (system.client(setup.clone())?, schedule(&name));
+                perform(&mut *client, &name, &schedule)?;
+                count = schedule.len() as u64;
             }
             // The keys of two key-value workloads have the same names, so only one of them can have a trial.
             if !entry.is_key_value() || (name == "mixed" && !capabilities.features.is_empty()) {
@@ -234,12 +235,12 @@ fn find_leaders(cluster: &Cluster) -> anyhow::Result<String> {
 }
 
 /// After an unknown outcome the state of the key is unknown too, so the script starts over on a new one.
-fn perform(client: &mut dyn SystemClient, name: &str, script: &[(Call, Answer)]) -> anyhow::Result<()> {
+fn perform(client: &mut dyn SystemClient, name: &str, schedule: &[(Call, Answer)]) -> anyhow::Result<()> {
     let mut unknown = String::new();
     // A transaction names its own keys.
     for attempt in 0..if name == "list-append" { 1 } else { ATTEMPTS_MAX } {
         let key = format!("check-{name}-{attempt}");
-        let mut steps = script.iter().map(|(call, answer)| expect(client, &key, call, answer));
+        let mut steps = schedule.iter().map(|(call, answer)| expect(client, &key, call, answer));
         match steps.find_map(Result::transpose).transpose()? {
             Some(reason) => unknown = reason,
             None => return Ok(()),
@@ -276,7 +277,7 @@ fn expect(
 }
 
 /// Returns a sequence of a workload's operations on a new key, with their answers.
-fn script(workload: &str) -> Vec<(Call, Answer)> {
+fn schedule(workload: &str) -> Vec<(Call, Answer)> {
     let absent = (Call::Read, Answer::Value(None));
     let read = |value: &str| (Call::Read, Answer::Value(Some(value.into())));
     let write = |value: &str| (Call::Write(value.into()), Answer::Done);

@@ -1,21 +1,17 @@
 //! Runs a stored schedule again and decides whether it failed in the same way.
 
-use std::path::PathBuf;
-
-use anyhow::{Context, bail};
+use anyhow::bail;
 use ordeal_harness_core::internal::histories::phase_ns;
-use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, TestSpec};
+use ordeal_harness_core::internal::spec::Checks;
 use ordeal_harness_core::internal::{
-    FILE_NAME, Requirement, RunResult, UPGRADE_FILE_NAME, check_nodes, has_episodes, host,
+    FILE_NAME, Requirement, RunResult, UPGRADE_FILE_NAME, has_episodes, host,
 };
 
-use super::adapter;
-use super::progress::Screen;
 use crate::artifacts::{Diagnosis, Event, FaultCount, RunDir, RunState, Stall, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::{self, Choice, LabKind, NetChoice};
-use crate::plan::{FaultKind, Options, Script, WorkloadKind, timed_families};
+use crate::plan::{FaultKind, Options, Schedule, WorkloadName, timed_families};
 
 /// The process in which a command executes its runs.
 pub enum Entry {
@@ -49,15 +45,13 @@ pub struct Replay {
     /// Its exit code.
     pub code: u8,
     /// Its schedule.
-    pub script: Script,
+    pub schedule: Schedule,
     /// The kind of its most severe failure, if it has a violation or a crash. A replay must show it too.
     pub(crate) kind: Option<String>,
     /// The time in which to look for the cause, in milliseconds since the clients started.
     pub(crate) window_ms: Option<(u64, u64)>,
     /// The number of faults that the original run missed.
     missed: usize,
-    choice: Choice,
-    pub(crate) options: Options,
     /// The speed of replays in child processes, if it is not that of the schedule.
     pub(crate) other_speed: Option<Speed>,
     require_ops: Option<usize>,
@@ -70,7 +64,7 @@ impl Replay {
     /// # Errors
     /// If the run has no verdict, was a scenario, has no valid schedule, or did not record its
     /// `--require-ops`.
-    pub fn of(dir: &RunDir, choice: Choice) -> anyhow::Result<Replay> {
+    pub fn of(dir: &RunDir) -> anyhow::Result<Replay> {
         let plan = dir.read_plan()?;
         if let Some(scenario) = plan.scenario {
             let seed = plan.settings.seed;
@@ -97,17 +91,15 @@ impl Replay {
                 dir.schedule().display()
             );
         }
-        let path = dir.schedule();
-        let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-        let (script, mut options) =
-            Script::with_options(&text).with_context(|| path.display().to_string())?;
+        let mut schedule = Schedule::load(&dir.schedule())?;
+        let options = &mut schedule.options;
         // The original file may have changed since.
         let copy = std::path::absolute(dir.path().join(FILE_NAME))?;
         if copy.exists() {
             options.system = Some(copy.display().to_string());
         }
         let older = copy.with_file_name(UPGRADE_FILE_NAME);
-        options.upgrade_from = Some(older).filter(|it| it.exists()).or(options.upgrade_from);
+        options.upgrade_from = Some(older).filter(|it| it.exists()).or(options.upgrade_from.take());
         // The failure to look for is the one that the run had before it was declared undecided.
         let speed = result.coverage.as_ref().and_then(|coverage| coverage.speed.as_ref());
         let is_unconfirmed = speed.is_some_and(|speed| speed.is_unconfirmed());
@@ -121,53 +113,26 @@ impl Replay {
         }
         let kind = diagnosis.and_then(|diagnosis| diagnosis.kinds.into_iter().next());
         let require = dir.read_requirements()?;
-        Ok(Replay {
-            code,
-            script,
-            kind,
-            window_ms,
-            missed,
-            choice,
-            options,
-            other_speed: None,
-            require_ops,
-            require,
-        })
-    }
-
-    /// Runs a schedule silently, and saves the run in `store`.
-    ///
-    /// # Errors
-    /// If the run cannot start.
-    pub fn run(&self, script: &Script, store: PathBuf) -> anyhow::Result<Summary> {
-        let settings = script.asked.settings(0, fault_kinds(script, &self.options));
-        settings.check()?;
-        let mut layer = Layer { overrides: script.asked.clone(), options: self.options.clone() };
-        let adapter = adapter(&mut layer.options, None).map_err(|failure| failure.error)?;
-        check_nodes(&script.faults, &settings, &adapter.nodes(&settings)?)?;
-        let spec = TestSpec::new(adapter, layer, settings, &script.faults, Environment::at(store));
-        let mut spec = spec.map_err(|failure| failure.error)?;
-        spec.checks = self.checks(script);
-        lab::apart(self.choice.kind, || spec.run(self.choice.clone(), &Screen::silent()))
+        Ok(Replay { code, schedule, kind, window_ms, missed, other_speed: None, require_ops, require })
     }
 
     /// Returns the flags with which `ordeal run` replays a schedule.
-    pub(crate) fn flags(&self, script: &Script) -> Vec<String> {
-        let mut flags = self.checks(script).flags();
+    pub(crate) fn flags(&self, schedule: &Schedule) -> Vec<String> {
+        let mut flags = self.checks(schedule).flags();
         flags.extend(self.other_speed.map(|speed| format!("--speed={speed}")));
         flags
     }
 
-    fn checks(&self, script: &Script) -> Checks {
+    fn checks(&self, schedule: &Schedule) -> Checks {
         // A requirement on faults that a shorter schedule lacks would be refused.
-        let require = self.requirements(script).copied().collect();
-        let stop_at_violation = self.stops_early(script);
+        let require = self.requirements(schedule).copied().collect();
+        let stop_at_violation = self.stops_early(schedule);
         Checks { require, require_ops: self.require_ops, stop_at_violation, ..Checks::default() }
     }
 
     /// Returns the availability requirements that apply to the faults of a schedule.
-    pub(crate) fn requirements(&self, script: &Script) -> impl Iterator<Item = &Requirement> {
-        applicable(&self.require, script, &self.options)
+    pub(crate) fn requirements(&self, schedule: &Schedule) -> impl Iterator<Item = &Requirement> {
+        applicable(&self.require, schedule)
     }
 
     /// Describes the failure that a replay must show.
@@ -178,11 +143,10 @@ impl Replay {
     }
 
     /// Online checking shortens a failing replay, but leaves out the final reads, which other kinds need.
-    fn stops_early(&self, script: &Script) -> bool {
+    fn stops_early(&self, schedule: &Schedule) -> bool {
         self.kind.as_deref() == Some("stale read")
-            && script.asked.workload == Some(WorkloadKind::Register)
-            && self.options.workload.is_none()
-            && self.options.consistency_models.is_empty()
+            && schedule.options.workload == Some(WorkloadName::REGISTER)
+            && schedule.options.consistency_models.is_empty()
     }
 
     /// Returns whether a run has the same kind of failure, possibly alongside a more severe one.
@@ -196,7 +160,8 @@ impl Replay {
     #[must_use]
     pub fn is_inconclusive(&self, summary: &Summary) -> bool {
         // Episodes choose their own faults, so their counts are not comparable.
-        let missed_more = self.options.episode_faults.is_none() && missed(&summary.faults) > self.missed;
+        let missed_more =
+            self.schedule.options.episode_faults.is_none() && missed(&summary.faults) > self.missed;
         !self.is_same(summary) && (has(summary, Cause::SetUp.code()) || missed_more)
     }
 }
@@ -204,18 +169,17 @@ impl Replay {
 /// Returns those availability requirements that apply to the faults of a schedule.
 pub(crate) fn applicable<'a>(
     required: &'a [Requirement],
-    script: &Script,
-    options: &Options,
+    schedule: &Schedule,
 ) -> impl Iterator<Item = &'a Requirement> + use<'a> {
-    let settings = script.asked.settings(0, fault_kinds(script, options));
-    let kinds = options.kinds_of_entries(&settings, &script.faults);
+    let settings = schedule.options.settings_for(0, fault_kinds(schedule));
+    let kinds = schedule.options.kinds_of_entries(&settings, &schedule.entries);
     required.iter().filter(move |limit| limit.applies_to_any(kinds))
 }
 
-fn fault_kinds(script: &Script, options: &Options) -> Vec<FaultKind> {
-    match &options.episode_faults {
-        Some(selection) if has_episodes(&script.faults) => selection.named.families(),
-        _ => timed_families(&script.faults),
+fn fault_kinds(schedule: &Schedule) -> Vec<FaultKind> {
+    match &schedule.options.episode_faults {
+        Some(selection) if has_episodes(&schedule.entries) => selection.named.families(),
+        _ => timed_families(&schedule.entries),
     }
 }
 

@@ -22,7 +22,7 @@ use crate::exit::Cause;
 use crate::nightly::record::is_inconclusive;
 use crate::nightly::report::Report;
 use crate::nightly::store;
-use crate::plan::WorkloadKind;
+use crate::plan::WorkloadName;
 
 /// Limits of the search, in case the directory is a whole home.
 const DEPTH_MAX: usize = 5;
@@ -86,15 +86,7 @@ struct Verdict {
 
 #[derive(Deserialize)]
 struct Settings {
-    workload: String,
-}
-
-impl Settings {
-    /// Returns the name that `--workload` takes, which the stored one need not be.
-    fn workload_name(self) -> String {
-        let kind = serde_json::from_value::<WorkloadKind>(self.workload.as_str().into());
-        kind.map_or(self.workload, |kind| kind.to_string())
-    }
+    workload: WorkloadName,
 }
 
 #[derive(Deserialize)]
@@ -229,7 +221,7 @@ impl Entry {
         Some(Entry {
             started: time_in(&verdict.run).unwrap_or(self.started),
             system: without_version(&verdict.system),
-            workload: verdict.scenario.unwrap_or_else(|| verdict.settings.workload_name()),
+            workload: verdict.scenario.unwrap_or_else(|| verdict.settings.workload.to_string()),
             class: Class::of(verdict.exit, !verdict.weak.is_empty()),
             headline: verdict.named_outcome.or(verdict.outcome).map_or(verdict.sentence, |it| it.headline),
             ..self
@@ -243,7 +235,7 @@ impl Entry {
             _ => (Class::Running, "It is in progress."),
         };
         let system = run.read_options().ok()?.system.unwrap_or_else(|| "ordeal".to_owned());
-        let workload = run.workload_name(&run.read_plan().ok()?.settings);
+        let workload = run.read_plan().ok()?.settings.workload.to_string();
         Some(Entry { system, workload, class, headline: headline.to_owned(), ..self })
     }
 

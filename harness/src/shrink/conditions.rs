@@ -4,19 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Rate;
-use crate::plan::{Options, Script, Variation};
+use crate::plan::{Schedule, Variation};
 
 /// The replays of each candidate.
 pub(crate) const REPLAYS: u32 = 4;
 /// The smallest cluster that outlasts the loss of a node.
 const SMALL_CLUSTER: u32 = 3;
-
-/// A schedule with all of its settings.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Schedule {
-    pub(crate) script: Script,
-    pub(crate) options: Options,
-}
 
 /// A schedule that has one unusual condition less than another.
 pub(crate) struct Candidate {
@@ -30,7 +23,7 @@ pub(crate) type UsualParameters = BTreeMap<String, String>;
 
 /// Returns the candidates for a schedule, always in the same order.
 pub(crate) fn simpler(schedule: &Schedule, usual: &UsualParameters) -> Vec<Candidate> {
-    let Schedule { script, options } = schedule;
+    let options = &schedule.options;
     let was_drawn = |variation| options.vary.contains(&variation) || options.vary.contains(&Variation::All);
     let mut candidates = Vec::new();
     let mut add = |change: String, apply: &dyn Fn(&mut Schedule)| {
@@ -40,8 +33,8 @@ pub(crate) fn simpler(schedule: &Schedule, usual: &UsualParameters) -> Vec<Candi
     };
 
     // 1. A small cluster comes first, because it makes the other replays quicker.
-    if was_drawn(Variation::Setup) && script.asked.nodes > Some(SMALL_CLUSTER) {
-        add(format!("{SMALL_CLUSTER} nodes"), &|schedule| schedule.script.asked.nodes = Some(SMALL_CLUSTER));
+    if was_drawn(Variation::Setup) && options.nodes > Some(SMALL_CLUSTER) {
+        add(format!("{SMALL_CLUSTER} nodes"), &|schedule| schedule.options.nodes = Some(SMALL_CLUSTER));
     }
 
     // 2. Drop each part of the mix, and each background action.
@@ -68,8 +61,8 @@ pub(crate) fn simpler(schedule: &Schedule, usual: &UsualParameters) -> Vec<Candi
     }
 
     // 4. Leave the rate to the system, unless the mix makes the data grow. Its shares were drawn to fit the rate.
-    if was_drawn(Variation::Rate) && script.asked.rate.is_some() && !mix.grows_data() {
-        add("the default rate".to_owned(), &|schedule| schedule.script.asked.rate = None);
+    if was_drawn(Variation::Rate) && options.rate.is_some() && !mix.grows_data() {
+        add("the default rate".to_owned(), &|schedule| schedule.options.rate = None);
     }
     candidates
 }
@@ -105,15 +98,14 @@ mod tests {
     const ALWAYS: Rate = Rate { failed: 8, plays: 8 };
 
     fn parse(text: &str) -> Schedule {
-        let (script, options) = Script::with_options(text).unwrap();
-        Schedule { script, options }
+        text.parse().unwrap()
     }
 
     /// Reduces a schedule that fails as long as it has all of the `needed` texts.
     fn reduced(text: &str, needed: &[&str]) -> Option<Schedule> {
         let usual = UsualParameters::from([("log".into(), "900".into()), ("batch".into(), "64".into())]);
         let measure = |Candidate { schedule, .. }: &Candidate| {
-            let text = schedule.options.schedule(&schedule.script);
+            let text = schedule.to_string();
             Some(Rate { failed: needed.iter().all(|part| text.contains(part)).into(), plays: 1 })
         };
         reduce(&parse(text), &usual, ALWAYS, measure).map(|(schedule, _)| schedule)

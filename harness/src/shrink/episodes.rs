@@ -10,7 +10,7 @@ use ordeal_harness_core::internal::round_ms;
 
 use super::steps::close_gaps;
 use super::{FIRST_REPLAYS_MAX, Rate, Search};
-use crate::plan::{Entry, Script, TIME_MS_MIN};
+use crate::plan::{Entry, Schedule, TIME_MS_MIN};
 
 /// The time for which a candidate is repeated, unless the original run was shorter.
 const TIME_MS_MAX: u64 = 24_000;
@@ -36,61 +36,61 @@ impl Search<'_> {
         let original = self.best.clone();
         let time_ms = self.time_ms().min(TIME_MS_MAX);
         let build = |episodes: &[Entry]| repeated(&original, episodes, time_ms);
-        let mut tried = unique(suspects(&original.faults, window_ms).iter().map(|it| build(it)));
+        let mut tried = unique(suspects(&original.entries, window_ms).iter().map(|it| build(it)));
         let rounds = FIRST_ROUNDS.max(FIRST_REPLAYS_MAX / u32::try_from(tried.len()).unwrap_or(1));
         let mut found = self.first_to_fail(&tried, rounds);
         found.as_ref()?;
-        while let Some(script) = found {
-            let failed_ms = self.failures_ms.get(&script.to_string()).and_then(|all| all.first().copied());
-            let smaller = unique(subsets(&script.faults, failed_ms).iter().map(|it| build(it)));
-            self.accept(script);
+        while let Some(schedule) = found {
+            let failed_ms = self.failures_ms.get(&schedule.to_string()).and_then(|all| all.first().copied());
+            let smaller = unique(subsets(&schedule.entries, failed_ms).iter().map(|it| build(it)));
+            self.accept(schedule);
             found = self.first_to_fail(&smaller, SMALLER_ROUNDS);
             tried.extend(smaller);
         }
         // A walk has many steps, of which few matter.
-        while let Some(script) = self.first_to_fail(
-            &unique(with_shorter_walk(&self.best.faults).iter().map(|episodes| build(episodes))),
+        while let Some(schedule) = self.first_to_fail(
+            &unique(with_shorter_walk(&self.best.entries).iter().map(|episodes| build(episodes))),
             1,
         ) {
-            tried.push(script.clone());
-            self.accept(script);
+            tried.push(schedule.clone());
+            self.accept(schedule);
         }
-        tried.retain(|script| !script.faults.is_empty() || *script == self.best);
-        tried.push(build(&Vec::from_iter(self.best.faults.iter().map(Entry::without_steps))));
+        tried.retain(|schedule| !schedule.entries.is_empty() || *schedule == self.best);
+        tried.push(build(&Vec::from_iter(self.best.entries.iter().map(Entry::without_steps))));
         self.choose(&unique(tried.iter().cloned()), LOW_PRIOR);
         while self.trim() {}
         // Another episode may provoke the same failure more often than the one that happened to.
-        let mut nearest = original.faults.clone();
+        let mut nearest = original.entries.clone();
         nearest.sort_by_key(|planned| planned.at_ms.abs_diff(window_ms.0));
         tried.extend(nearest.chunks(1).take(OTHERS_MAX).map(build).chain([self.best.clone()]));
         let before = self.best.clone();
         self.choose(&unique(tried.into_iter()), HIGH_PRIOR);
         while self.best != before && self.trim() {}
-        let best = self.best.faults.clone();
+        let best = self.best.entries.clone();
         let others = |at: usize| build(&[&best[..at], &best[at + 1..]].concat());
         Some((0..best.len()).map(|at| (best[at].clone(), self.rate(&others(at)))).collect())
     }
 
     /// Runs the candidates in turn until one fails, or each has had `rounds` replays.
-    fn first_to_fail(&mut self, candidates: &[Script], rounds: u32) -> Option<Script> {
+    fn first_to_fail(&mut self, candidates: &[Schedule], rounds: u32) -> Option<Schedule> {
         // A run without faults that passes once is unlikely to fail later.
-        let is_due = |script: &Script, round| {
-            round >= self.rate(script).plays && (round == 0 || !script.faults.is_empty())
+        let is_due = |schedule: &Schedule, round| {
+            round >= self.rate(schedule).plays && (round == 0 || !schedule.entries.is_empty())
         };
         let queue = (0..rounds).flat_map(|round| candidates.iter().filter(move |it| is_due(it, round)));
         let queue = Vec::from_iter(queue.cloned());
-        for (at, script) in queue.iter().enumerate() {
+        for (at, schedule) in queue.iter().enumerate() {
             let measured = Some(&self.best).filter(|best| self.rate(best).failed > 0);
             self.oracle.expect(queue[at + 1..].iter().chain(measured).cloned().collect());
-            if self.replay(script)?.failed {
-                return Some(script.clone());
+            if self.replay(schedule)?.failed {
+                return Some(schedule.clone());
             }
         }
         None
     }
 
     /// Runs the most promising candidate until it has been measured, and keeps the best that is known to fail.
-    fn choose(&mut self, candidates: &[Script], prior: f64) {
+    fn choose(&mut self, candidates: &[Schedule], prior: f64) {
         for _ in 0..CHOOSING_REPLAYS_MAX {
             let mut ranked = candidates.to_vec();
             ranked.sort_by(|one, other| self.score(other, prior).total_cmp(&self.score(one, prior)));
@@ -106,7 +106,7 @@ impl Search<'_> {
             // One lucky replay must not replace a schedule that was measured.
             let replays_min = self.rate(&self.best).plays.min(MEASURING_REPLAYS / 2);
             ranked.retain(|it| self.rate(it).failed > 0 && self.rate(it).plays >= replays_min);
-            let score = |script: &Script| self.score(script, LOW_PRIOR);
+            let score = |schedule: &Schedule| self.score(schedule, LOW_PRIOR);
             let better = ranked.into_iter().max_by(|one, other| score(one).total_cmp(&score(other)));
             if let Some(better) = better.filter(|it| score(it) > score(&self.best)) {
                 self.accept(better);
@@ -116,7 +116,7 @@ impl Search<'_> {
 
     /// Drops the rounds after which the best schedule has usually failed already, and returns whether that helped.
     fn trim(&mut self) -> bool {
-        let (round_ms, rate) = (round_ms(&self.best.faults), self.rate(&self.best));
+        let (round_ms, rate) = (round_ms(&self.best.entries), self.rate(&self.best));
         let times = self.failures_ms.get(&self.best.to_string()).cloned().unwrap_or_default();
         let failed_within = |rounds: u64| times.iter().filter(|&&ms| ms < rounds * round_ms).count() as f64;
         let failure_yield = |rounds: &u64| failed_within(*rounds) / (rounds * round_ms + OVERHEAD_MS) as f64;
@@ -130,7 +130,8 @@ impl Search<'_> {
             Some(self.time_ms() / round_ms / 2).filter(|half| *half > 0 && rate.failed * 4 > rate.plays * 3);
         let rounds = rounds.into_iter().chain(half).min();
         let mut shorter = self.best.clone();
-        shorter.asked.time = rounds.map(|rounds| Duration::from_millis((rounds * round_ms).max(TIME_MS_MIN)));
+        shorter.options.time =
+            rounds.map(|rounds| Duration::from_millis((rounds * round_ms).max(TIME_MS_MIN)));
         if rounds.is_none() || shorter == self.best {
             return false;
         }
@@ -146,40 +147,40 @@ impl Search<'_> {
     }
 
     /// Estimates the failures in a millisecond of replaying, discounted by the length of the schedule.
-    fn score(&self, script: &Script, prior: f64) -> f64 {
-        let Rate { failed, plays } = self.rate(script);
-        let time = script.asked.time.unwrap_or_default() + Duration::from_millis(OVERHEAD_MS);
+    fn score(&self, schedule: &Schedule, prior: f64) -> f64 {
+        let Rate { failed, plays } = self.rate(schedule);
+        let time = schedule.options.time.unwrap_or_default() + Duration::from_millis(OVERHEAD_MS);
         let probability = (f64::from(failed) + prior) / (f64::from(plays) + 1.0);
         // If the failure needs no fault, that is worth knowing at a lower rate.
-        let length = script.faults.iter().map(length_of).sum::<f64>().max(0.1);
+        let length = schedule.entries.iter().map(length_of).sum::<f64>().max(0.1);
         probability / time.as_secs_f64() / length
     }
 }
 
 /// Returns schedules with only the faults around a window, the longest first. The faults of each are moved to the start
 /// of the run, and all begin within `span_ms`.
-pub(crate) fn suspected_schedules(original: &Script, window_ms: (u64, u64), span_ms: u64) -> Vec<Script> {
-    if original.faults.is_empty() {
+pub(crate) fn suspected_schedules(original: &Schedule, window_ms: (u64, u64), span_ms: u64) -> Vec<Schedule> {
+    if original.entries.is_empty() {
         return vec![original.clone()];
     }
-    let moved = |faults: Vec<Entry>| Script {
-        asked: original.asked.clone(),
-        faults: faults.iter().map(|planned| planned.moved_to(planned.at_ms - faults[0].at_ms)).collect(),
+    let moved = |faults: Vec<Entry>| Schedule {
+        options: original.options.clone(),
+        entries: faults.iter().map(|planned| planned.moved_to(planned.at_ms - faults[0].at_ms)).collect(),
     };
-    let mut scripts = unique(suspects(&original.faults, window_ms).into_iter().map(moved));
-    scripts.retain(|script| script.faults.iter().all(|planned| planned.at_ms <= span_ms));
-    scripts.sort_by_key(|script| std::cmp::Reverse(script.faults.len()));
+    let mut scripts = unique(suspects(&original.entries, window_ms).into_iter().map(moved));
+    scripts.retain(|schedule| schedule.entries.iter().all(|planned| planned.at_ms <= span_ms));
+    scripts.sort_by_key(|schedule| std::cmp::Reverse(schedule.entries.len()));
     scripts
 }
 
 /// Returns a schedule that repeats some episodes for about `time_ms`.
-fn repeated(original: &Script, episodes: &[Entry], time_ms: u64) -> Script {
-    let mut script = Script { asked: original.asked.clone(), faults: episodes.to_vec() };
-    close_gaps(&mut script);
-    let round_ms = round_ms(&script.faults);
+fn repeated(original: &Schedule, episodes: &[Entry], time_ms: u64) -> Schedule {
+    let mut schedule = Schedule { options: original.options.clone(), entries: episodes.to_vec() };
+    close_gaps(&mut schedule);
+    let round_ms = round_ms(&schedule.entries);
     let rounds = ((time_ms + round_ms / 2) / round_ms).max(1);
-    script.asked.time = Some(Duration::from_millis((rounds * round_ms).max(TIME_MS_MIN)));
-    script
+    schedule.options.time = Some(Duration::from_millis((rounds * round_ms).max(TIME_MS_MIN)));
+    schedule
 }
 
 /// Returns the episodes of the window, and then ever longer runs of those before it.
@@ -232,9 +233,9 @@ fn running_at(episodes: &[Entry], at_ms: u64) -> usize {
     episodes.iter().rposition(|planned| planned.at_ms <= at_ms).unwrap_or(0)
 }
 
-fn unique(scripts: impl Iterator<Item = Script>) -> Vec<Script> {
-    scripts.fold(Vec::new(), |mut all, script| {
-        all.extend((!all.contains(&script)).then_some(script));
+fn unique(scripts: impl Iterator<Item = Schedule>) -> Vec<Schedule> {
+    scripts.fold(Vec::new(), |mut all, schedule| {
+        all.extend((!all.contains(&schedule)).then_some(schedule));
         all
     })
 }
@@ -258,21 +259,21 @@ mod tests {
     }
 
     impl Oracle for Cluster {
-        fn play(&mut self, script: &Script) -> Option<Trial> {
-            let time_ms = u64::try_from(script.asked.time?.as_millis()).unwrap();
+        fn play(&mut self, schedule: &Schedule) -> Option<Trial> {
+            let time_ms = u64::try_from(schedule.options.time?.as_millis()).unwrap();
             self.left_ms = self.left_ms.checked_sub(time_ms + OVERHEAD_MS)?;
             let mut is_armed = false;
-            let failed = ordeal_harness_core::internal::repeated(&script.faults, time_ms).into_iter().find(
-                |planned| {
+            let failed = ordeal_harness_core::internal::repeated(&schedule.entries, time_ms)
+                .into_iter()
+                .find(|planned| {
                     let Some(seed) = planned.episode().map(|episode| episode.seed) else { return false };
                     is_armed |= seed == self.first;
                     is_armed && seed == self.last && self.rng.random_bool(0.25)
-                },
-            );
+                });
             Some(Trial { failed: failed.is_some(), at_ms: failed.map(|planned| planned.until_ms() - 1) })
         }
 
-        fn keep(&mut self, _best: &Script) {}
+        fn keep(&mut self, _best: &Schedule) {}
 
         fn window_ms(&self) -> Option<(u64, u64)> {
             Some((self.last * 2_000 + 500, self.last * 2_000 + 1_500))
@@ -283,15 +284,15 @@ mod tests {
     struct TwoSteps;
 
     impl Oracle for TwoSteps {
-        fn play(&mut self, script: &Script) -> Option<Trial> {
-            let failed = script
+        fn play(&mut self, schedule: &Schedule) -> Option<Trial> {
+            let failed = schedule
                 .to_string()
                 .split_once("pause n1")
                 .is_some_and(|(_, rest)| rest.contains("restart n2"));
             Some(Trial { failed, at_ms: None })
         }
 
-        fn keep(&mut self, _best: &Script) {}
+        fn keep(&mut self, _best: &Schedule) {}
 
         fn window_ms(&self) -> Option<(u64, u64)> {
             Some((0, 1))
@@ -304,20 +305,20 @@ mod tests {
         let text = format!(
             "set time 20s\n0 episode walk steps {filler} then pause n1 then {filler} then restart n2 then {filler} for 20"
         );
-        let shrunk = shrink(&text.parse().unwrap(), &mut TwoSteps).unwrap().script.to_string();
+        let shrunk = shrink(&text.parse().unwrap(), &mut TwoSteps).unwrap().schedule.to_string();
         assert!(shrunk.contains("episode walk steps pause n1 then restart n2 seed"), "{shrunk}");
     }
 
     #[test]
     fn a_rare_failure_shrinks_to_the_episodes_that_it_needs() {
         let lines = (0..15).map(|at| format!("{} episode partition seed {at} for 2\n", 2 * at));
-        let script: Script = format!("set time 30s\n{}", String::from_iter(lines)).parse().unwrap();
+        let schedule: Schedule = format!("set time 30s\n{}", String::from_iter(lines)).parse().unwrap();
         for (first, last, length_max) in [(9, 9, 1), (8, 9, 2), (6, 9, 3)] {
             let is_short = |seed: &u64| {
                 let mut cluster =
                     Cluster { first, last, rng: generator(*seed, Stream::Script), left_ms: 1_200_000 };
-                shrink(&script, &mut cluster)
-                    .is_some_and(|it| it.script.faults.len() <= length_max && it.rate.failed > 0)
+                shrink(&schedule, &mut cluster)
+                    .is_some_and(|it| it.schedule.entries.len() <= length_max && it.rate.failed > 0)
             };
             let shrunk = (0..40).filter(is_short).count();
             assert!(shrunk >= 34, "{shrunk} of 40 searches for the episodes {first} and {last}");

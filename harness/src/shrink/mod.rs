@@ -14,7 +14,7 @@ use std::fmt;
 
 use ordeal_harness_core::internal::has_episodes;
 
-use crate::plan::{Entry, Overrides, Script, timed_families};
+use crate::plan::{Entry, Options, Schedule, timed_families};
 
 pub(crate) use episodes::suspected_schedules;
 pub(crate) use odds::percent;
@@ -39,13 +39,13 @@ pub struct Trial {
 /// Runs candidate schedules.
 pub trait Oracle {
     /// Runs a schedule once. Returns `None` if the budget is used up.
-    fn play(&mut self, script: &Script) -> Option<Trial>;
+    fn play(&mut self, schedule: &Schedule) -> Option<Trial>;
 
     /// Saves the best schedule so far, because the search may end at any time.
-    fn keep(&mut self, best: &Script);
+    fn keep(&mut self, best: &Schedule);
 
     /// Names the schedules that will probably be run next, so that they can start early.
-    fn expect(&mut self, _upcoming: Vec<Script>) {}
+    fn expect(&mut self, _upcoming: Vec<Schedule>) {}
 
     /// Returns when the original run went wrong, in milliseconds since its clients started. An oracle that knows
     /// this also repeats the faults of each schedule for as long as its time allows.
@@ -58,7 +58,7 @@ pub trait Oracle {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Shrunk {
     /// The reduced schedule.
-    pub script: Script,
+    pub schedule: Schedule,
     /// Its failure rate.
     pub rate: Rate,
     /// The number of faults in the original schedule.
@@ -75,9 +75,9 @@ pub struct Shrunk {
 struct Search<'a> {
     oracle: &'a mut dyn Oracle,
     odds: Odds,
-    best: Script,
+    best: Schedule,
     /// The previous best schedules, newest last, for backtracking.
-    previous_best: Vec<Script>,
+    previous_best: Vec<Schedule>,
     /// The failure rate of each schedule that was run, by its text.
     rates_by_script: BTreeMap<String, Rate>,
     /// The times at which each schedule failed, by its text.
@@ -89,14 +89,13 @@ struct Search<'a> {
 }
 
 /// Shrinks a schedule. Returns `None` if the failure did not reproduce.
-pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
-    let settings = script.asked.settings(0, timed_families(&script.faults));
-    let overrides = Overrides { node_args: vec![], ..script.asked.clone() }.or(Overrides::of(&settings));
-    let overrides = Overrides { node_args: script.asked.node_args.clone(), ..overrides };
+pub fn shrink(schedule: &Schedule, oracle: &mut dyn Oracle) -> Option<Shrunk> {
+    let settings = schedule.options.settings_for(0, timed_families(&schedule.entries));
+    let options = schedule.options.clone().over(Options::of(&settings));
     let mut search = Search {
         oracle,
         odds: Odds::of(Rate::default()),
-        best: Script { asked: overrides, faults: script.faults.clone() },
+        best: Schedule { options, entries: schedule.entries.clone() },
         previous_best: Vec::new(),
         rates_by_script: BTreeMap::new(),
         failures_ms: BTreeMap::new(),
@@ -105,17 +104,17 @@ pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
         is_exhausted: false,
     };
     let without = match search.oracle.window_ms() {
-        Some(window_ms) if has_episodes(&script.faults) => search.reduce_episodes(window_ms)?,
+        Some(window_ms) if has_episodes(&schedule.entries) => search.reduce_episodes(window_ms)?,
         window_ms => search.reduce_timed(window_ms)?,
     };
     let rate = search.rate(&search.best);
     Some(Shrunk {
         rate,
-        faults_before: script.faults.len(),
+        faults_before: schedule.entries.len(),
         without,
         plays: search.replays,
         cut_short: search.is_exhausted,
-        script: search.best,
+        schedule: search.best,
     })
 }
 
@@ -179,8 +178,8 @@ impl Search<'_> {
 
     /// Measures the failure rate without each remaining fault, spreading the replays evenly.
     fn rates_without_each(&mut self) -> Vec<(Entry, Rate)> {
-        let faults = self.best.faults.clone();
-        let candidates: Vec<Script> = faults.iter().map(|fault| self.without(fault)).collect();
+        let faults = self.best.entries.clone();
+        let candidates: Vec<Schedule> = faults.iter().map(|fault| self.without(fault)).collect();
         for round in 1..=REPLAYS_WITHOUT {
             for candidate in &candidates {
                 let rate = self.rate(candidate);
@@ -194,14 +193,14 @@ impl Search<'_> {
         faults.into_iter().zip(rates).collect()
     }
 
-    fn without(&self, fault: &Entry) -> Script {
-        let mut script = self.best.clone();
-        script.faults.retain(|other| other != fault);
-        script
+    fn without(&self, fault: &Entry) -> Schedule {
+        let mut schedule = self.best.clone();
+        schedule.entries.retain(|other| other != fault);
+        schedule
     }
 
     /// Accepts `candidate` as the best schedule if it also fails.
-    fn try_candidate(&mut self, candidate: Script) -> bool {
+    fn try_candidate(&mut self, candidate: Schedule) -> bool {
         if candidate == self.best {
             return false;
         }
@@ -220,36 +219,36 @@ impl Search<'_> {
         }
     }
 
-    fn accept(&mut self, better: Script) {
+    fn accept(&mut self, better: Schedule) {
         self.previous_best.push(std::mem::replace(&mut self.best, better));
         self.oracle.keep(&self.best);
     }
 
-    fn replay(&mut self, script: &Script) -> Option<Trial> {
+    fn replay(&mut self, schedule: &Schedule) -> Option<Trial> {
         if self.is_exhausted {
             return None;
         }
-        let Some(trial) = self.oracle.play(script) else {
+        let Some(trial) = self.oracle.play(schedule) else {
             self.is_exhausted = true;
             return None;
         };
         self.replays += 1;
-        self.rates_by_script.entry(script.to_string()).or_default().note(trial.failed);
+        self.rates_by_script.entry(schedule.to_string()).or_default().note(trial.failed);
         if trial.failed {
             self.failed_ms = self.failed_ms.max(trial.at_ms);
-            self.failures_ms.entry(script.to_string()).or_default().extend(trial.at_ms);
+            self.failures_ms.entry(schedule.to_string()).or_default().extend(trial.at_ms);
         }
         Some(trial)
     }
 
-    fn rate(&self, script: &Script) -> Rate {
-        self.rates_by_script.get(&script.to_string()).copied().unwrap_or_default()
+    fn rate(&self, schedule: &Schedule) -> Rate {
+        self.rates_by_script.get(&schedule.to_string()).copied().unwrap_or_default()
     }
 }
 
 impl fmt::Display for Shrunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (remaining, all) = (self.script.faults.len(), self.faults_before);
+        let (remaining, all) = (self.schedule.entries.len(), self.faults_before);
         match remaining {
             0 => write!(f, "no fault is needed")?,
             1 => write!(f, "1 of {all} faults is needed")?,

@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 use ordeal_harness::artifacts::{Event, EventLog, RunDir, RunVerdict, Store, Summary, read_events};
 use ordeal_harness::latch::Latch;
 use ordeal_harness::local_cluster::{self, ClusterArgs};
-use ordeal_harness::plan::{FaultKind, WorkloadKind};
+use ordeal_harness::plan::{FaultKind, WorkloadName};
 use ordeal_harness::run::interrupt::Interrupt;
 
 use super::fake_store::Bug;
@@ -51,7 +51,7 @@ fn interrupt() {
 /// Starts a long run and sends SIGINT as soon as a fault is active.
 fn interrupted_with(bug: Bug) -> Summary {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = config(dir.path(), WorkloadKind::Register);
+    let mut config = config(dir.path(), WorkloadName::REGISTER);
     config.settings.time_ms = 60_000;
     on_event(dir.path(), |event| matches!(event, Event::FaultBegan { .. }), |_| interrupt());
     let summary = run_fake(&config, bug);
@@ -81,7 +81,7 @@ pub fn crash_after_interruption() {
 /// Signals every process, as `systemctl stop` does.
 pub fn interrupted_with_its_nodes() {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = config(dir.path(), WorkloadKind::Register);
+    let mut config = config(dir.path(), WorkloadName::REGISTER);
     config.settings.time_ms = 60_000;
     config.settings.faults = vec![FaultKind::Partition];
     on_event(
@@ -163,7 +163,7 @@ pub fn event_that_does_not_fit() {
 /// Runs with a file size limit that holds a few hundred operations.
 fn with_a_full_disk(bug: Bug) -> Summary {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = config(dir.path(), WorkloadKind::Register);
+    let mut config = config(dir.path(), WorkloadName::REGISTER);
     config.settings.faults = vec![];
     config.settings.time_ms = 20_000;
     limit_files(100_000);
@@ -195,7 +195,7 @@ fn fill_disk_early(store: &Path) {
 /// n2 panics on SIGTERM while the harness cannot write to disk.
 pub fn crash_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = config(dir.path(), WorkloadKind::Register);
+    let mut config = config(dir.path(), WorkloadName::REGISTER);
     config.settings.faults = vec![];
     config.settings.time_ms = 20_000;
     fill_disk_early(dir.path());

@@ -16,8 +16,8 @@ use crate::script::{AdminRequest, CrashPoint, Directions, Fault, Line, Script, S
 use crate::shards::ShardCommand;
 
 /// Converts a schedule. The error names the first unsupported fault.
-pub fn convert(schedule: &plan::Script) -> Result<(Plan, Script), String> {
-    let settings = schedule.asked.settings(1, timed_families(&schedule.faults));
+pub fn convert(schedule: &plan::Schedule) -> Result<(Plan, Script), String> {
+    let settings = schedule.options.settings_for(1, timed_families(&schedule.entries));
     let plan = Plan {
         seed: settings.seed,
         nodes: settings.nodes.into(),
@@ -41,7 +41,7 @@ pub fn convert(schedule: &plan::Script) -> Result<(Plan, Script), String> {
         ..Plan::default()
     };
     let mut lines = calls(&plan);
-    for planned in &schedule.faults {
+    for planned in &schedule.entries {
         let unsupported = |what: String| format!("`{planned}`: the simulator {what}");
         lines.extend(lines_of(planned, &plan).map_err(unsupported)?);
     }

@@ -91,7 +91,7 @@ fn find_kind(name: &str) -> Result<FaultKind, String> {
 
 /// Parses a time from one millisecond to one day.
 fn read_ns(text: &str) -> Option<u64> {
-    let ns = crate::plan::span(text).ok()?.as_nanos().try_into().ok()?;
+    let ns = ordeal_client::duration::parse(text).ok()?.as_nanos().try_into().ok()?;
     (1_000_000..=LIMIT_NS_MAX).contains(&ns).then_some(ns)
 }
 

@@ -127,7 +127,7 @@ impl RunResult {
             self;
         let (outcome, weak) = (self.outcome(), self.weaknesses());
         let named_outcome = Some(self.clone().named().outcome()).filter(|named| *named != outcome);
-        let json = Json {
+        Json {
             summary,
             outcome,
             named_outcome,
@@ -139,8 +139,7 @@ impl RunResult {
             diagnosis,
             warning_details,
             split_availability: dir.read_split_availability(),
-        };
-        dir.with_workload_name(json, &summary.settings)
+        }
     }
 
     pub fn outcome(&self) -> RunOutcome {

@@ -11,7 +11,7 @@ use super::workload::{WORKLOAD_VERSION, WorkloadRecord};
 use super::{Event, Requirement, Results, RunResult, StoreError, Summary, read_events};
 use crate::lab::router;
 use crate::lab::router::NetworkCounts;
-use crate::plan::{Options, Plan, Script, Settings};
+use crate::plan::{Options, Plan, Schedule};
 use crate::secrets;
 
 pub(super) const PLAN: &str = "plan.json";
@@ -44,14 +44,6 @@ pub enum RunState {
     Interrupted,
     /// The run has a verdict.
     Judged(Box<Summary>),
-}
-
-/// The JSON of a value with the settings of a run.
-#[derive(Serialize)]
-#[serde(untagged)]
-pub(super) enum Named<T> {
-    Unchanged(T),
-    Renamed(serde_json::Value),
 }
 
 impl RunDir {
@@ -114,7 +106,7 @@ impl RunDir {
     /// # Errors
     /// If the file cannot be written.
     pub fn write_plan(&self, plan: &Plan) -> Result<(), StoreError> {
-        write_json(&self.path.join(PLAN), &self.with_workload_name(plan, &plan.settings))
+        write_json(&self.path.join(PLAN), plan)
     }
 
     /// Returns the path of the history of a workload that ran beside the run's own.
@@ -143,28 +135,10 @@ impl RunDir {
         write_json(&self.path.join(WORKLOAD), record)
     }
 
-    /// Returns the name of the workload of a run with these settings.
-    #[must_use]
-    pub fn workload_name(&self, settings: &Settings) -> String {
-        let record = self.read_workload().ok().flatten();
-        record.map_or_else(|| settings.workload.to_string(), |mut record| record.histories.remove(0).workload)
-    }
-
     /// Returns whether a router carried the run's messages, as it does for Maelstrom nodes.
     #[must_use]
     pub fn is_routed(&self) -> bool {
         self.path.join(router::journal::FILES[0]).exists()
-    }
-
-    /// Serializes a value that has `settings`, with the workload's name in place of a placeholder.
-    pub(super) fn with_workload_name<T: Serialize>(&self, value: T, settings: &Settings) -> Named<T> {
-        let name = self.workload_name(settings);
-        if name == settings.workload.to_string() {
-            return Named::Unchanged(value);
-        }
-        let mut json = serde_json::to_value(value).expect("our types always have a JSON form");
-        json["settings"]["workload"] = name.into();
-        Named::Renamed(json)
     }
 
     /// Returns the path of the schedule for `ordeal run --schedule`. It holds the planned faults during the
@@ -178,18 +152,8 @@ impl RunDir {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn write_schedule(&self, script: &Script, remark: &str) -> Result<(), StoreError> {
-        self.write_schedule_with(script, &Options::default(), remark)
-    }
-
-    pub fn write_schedule_with(
-        &self,
-        script: &Script,
-        options: &Options,
-        remark: &str,
-    ) -> Result<(), StoreError> {
-        let text = self.names().annotate(&options.schedule(script));
-        write_atomically(&self.schedule(), format!("# {remark}\n{text}").as_bytes())
+    pub fn write_schedule(&self, schedule: &Schedule, remark: &str) -> Result<(), StoreError> {
+        self.write_annotated(&self.schedule(), schedule, remark)
     }
 
     /// Reads the options from the run's schedule. A run without a schedule has the defaults.
@@ -202,7 +166,7 @@ impl RunDir {
             return Ok(Options::default());
         }
         let text = fs::read_to_string(&path).map_err(|source| StoreError::io(&path, source))?;
-        let parsed = Script::with_options(&text).map(|(_, options)| options);
+        let parsed = text.parse::<Schedule>().map(|schedule| schedule.options);
         parsed.map_err(|error| StoreError::Damaged { path, reason: error.to_string() })
     }
 
@@ -216,19 +180,14 @@ impl RunDir {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn write_shrunk(&self, script: &Script, remark: &str) -> Result<(), StoreError> {
-        self.write_shrunk_with(script, &self.read_options()?, remark)
+    pub fn write_shrunk(&self, schedule: &Schedule, remark: &str) -> Result<(), StoreError> {
+        self.write_annotated(&self.shrunk(), schedule, remark)
     }
 
-    pub fn write_shrunk_with(
-        &self,
-        script: &Script,
-        options: &Options,
-        remark: &str,
-    ) -> Result<(), StoreError> {
+    fn write_annotated(&self, path: &Path, schedule: &Schedule, remark: &str) -> Result<(), StoreError> {
         let remark = remark.replace('\n', "\n# ");
-        let text = self.names().annotate(&options.schedule(script));
-        write_atomically(&self.shrunk(), format!("# {remark}\n{text}").as_bytes())
+        let text = self.names().annotate(&schedule.to_string());
+        write_atomically(path, format!("# {remark}\n{text}").as_bytes())
     }
 
     /// Reads the availability requirements. A missing file means that there are none.

@@ -17,7 +17,7 @@ fn plan() -> crate::plan::Plan {
         nodes: 3,
         clients: 2,
         time_ms: 1_000,
-        workload: crate::plan::WorkloadKind::Register,
+        workload: crate::plan::WorkloadName::REGISTER,
         faults: vec![FaultKind::Kill],
         rate: 10,
         keys: 1,

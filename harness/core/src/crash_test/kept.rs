@@ -128,7 +128,7 @@ impl KeptImage {
             |dir: &Path| secrets::with_restored_image(&dir.join(PRINTED), History::read_output);
         let (history, control) = match &config.program {
             Program::Server(server) => {
-                let name = server.options.workload_name(&server.settings);
+                let name = server.settings.workload.to_string();
                 let entry = registry::find(&name, &server.system.capabilities())?;
                 (History::read(&dir.join(HISTORY), entry.is_key_value())?, None)
             }

@@ -50,7 +50,7 @@ impl<'a> Node<'a> {
     ) -> anyhow::Result<Node<'a>> {
         let lab = lab::open(LabKind::Kernel, &[NODE]).context("set up the network")?;
         let Server { settings, options, system, .. } = server;
-        let entry = registry::find(&options.workload_name(settings), &system.capabilities())?;
+        let entry = registry::find(settings.workload.as_str(), &system.capabilities())?;
         anyhow::ensure!(
             !entry.is_jobs(),
             "jobs cannot be crash-tested\nhint: use `ordeal run --faults power`"

@@ -94,7 +94,7 @@ pub(super) struct Classes {
 impl Summary {
     pub(super) fn new(config: &Config, dir: PathBuf) -> Summary {
         let (system, workload) = match &config.program {
-            Program::Server(server) => (server.system.name(), server.options.workload_name(&server.settings)),
+            Program::Server(server) => (server.system.name(), server.settings.workload.to_string()),
             Program::Commands(commands) => (COMMANDS_SYSTEM.to_owned(), commands.run.clone()),
         };
         Summary {

@@ -19,7 +19,7 @@ impl FromStr for ActionInterval {
 
     fn from_str(text: &str) -> Result<ActionInterval, String> {
         let (name, time) = text.rsplit_once('=').ok_or("expected NAME=TIME, like compact=500ms")?;
-        Ok(ActionInterval { name: name.to_owned(), interval: super::span(time)? })
+        Ok(ActionInterval { name: name.to_owned(), interval: ordeal_client::duration::parse(time)? })
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-/// Declares a struct of settings with its `or` and `Display`. After a field's type come the function that merges it
+/// Declares a struct of settings with its `merge` and `Display`. After a field's type come the function that merges it
 /// and, if a schedule stores it, the name of its `set` lines and the function that returns their values. If those
 /// depend on other fields too, a comma takes the place of the arrow, and the function gets the whole struct.
 macro_rules! settings {
@@ -20,9 +20,7 @@ macro_rules! settings {
         }
 
         impl $name {
-            /// Fills absent values from `other`. Lists of arguments and assignments are joined.
-            #[must_use]
-            pub fn or(self, other: $name) -> $name {
+            fn merge(self, other: $name) -> $name {
                 $name { $($field: $merge(self.$field, other.$field),)* }
             }
         }

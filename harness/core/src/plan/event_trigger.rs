@@ -248,7 +248,7 @@ impl fmt::Display for Sequence {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::{Entry, Script};
+    use crate::plan::{Entry, Schedule};
 
     #[test]
     fn schedules_with_events_are_completed_and_survive_printing_and_json() {
@@ -277,11 +277,11 @@ mod tests {
             ),
             (r#"episode corrupt-replica file "wal/#""#, r#"episode corrupt-replica file "wal/#" seed 0"#),
         ] {
-            let script: Script = written.parse().unwrap_or_else(|error| panic!("{written}: {error}"));
-            assert_eq!(script.to_string().trim_end(), printed);
-            assert_eq!(printed.parse(), Ok(script.clone()));
-            let json = serde_json::to_string(&script.faults).unwrap();
-            assert_eq!(serde_json::from_str::<Vec<Entry>>(&json).unwrap(), script.faults);
+            let schedule: Schedule = written.parse().unwrap_or_else(|error| panic!("{written}: {error}"));
+            assert_eq!(schedule.to_string().trim_end(), printed);
+            assert_eq!(printed.parse(), Ok(schedule.clone()));
+            let json = serde_json::to_string(&schedule.entries).unwrap();
+            assert_eq!(serde_json::from_str::<Vec<Entry>>(&json).unwrap(), schedule.entries);
         }
     }
 
@@ -303,7 +303,7 @@ mod tests {
             ("episode compose on ack: kill then", "a trigger like"),
             ("episode compose on ack: episode compose", "a fault"),
         ] {
-            let error = written.parse::<Script>().expect_err(written).to_string();
+            let error = written.parse::<Schedule>().expect_err(written).to_string();
             assert!(error.contains(expected), "{written}: {error}");
         }
     }

@@ -207,7 +207,7 @@ fn leading_string(text: &str) -> Option<(String, usize)> {
 
 /// Parses a time with its unit, and returns milliseconds.
 pub(super) fn with_unit(text: &str) -> Option<u64> {
-    super::span(text).ok().map(millis)
+    ordeal_client::duration::parse(text).ok().map(millis)
 }
 
 /// Like [`with_unit`], and a bare number is in milliseconds.

@@ -348,7 +348,7 @@ pub fn node_name(text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Overrides, Script};
+    use crate::plan::Schedule;
 
     fn parameters(assignments: &str) -> Result<Parameters, SettingsError> {
         Parameters::read(&Vec::from_iter(assignments.split_whitespace().map(Into::into)))
@@ -372,13 +372,13 @@ mod tests {
         let nodes = [0, 1, 2].map(NodeId);
         for seed in 0..200 {
             let kinds = vec![FaultKind::Kill, FaultKind::Pause, FaultKind::Partition, FaultKind::Packets];
-            let settings = Settings { time_ms: 3_000, ..Overrides::default().settings(seed, kinds) };
+            let settings = Settings { time_ms: 3_000, ..Options::default().settings_for(seed, kinds) };
             let faults =
                 parameters("nemesis=one-way,loss,reorder,pause,kill").unwrap().draw(&settings, &nodes);
             let end_ms =
                 |entry: &Entry| if entry.fault().unwrap().kind == FaultKind::Kill { 2_700 } else { 3_000 };
             assert!(faults.iter().all(|planned| planned.until_ms() <= end_ms(planned)));
-            let text = Script { faults, ..Script::default() }.to_string();
+            let text = Schedule { entries: faults, ..Schedule::default() }.to_string();
             assert!(["loss", "reorder", "pause", "kill"].iter().all(|word| text.contains(word)), "{text}");
             assert!(
                 !text.contains("duplicate") && (text.contains("mute") || text.contains("deaf")),

@@ -12,7 +12,7 @@ use std::str::FromStr;
 use clap::ValueEnum;
 use rand::seq::IndexedRandom;
 
-use super::WorkloadKind::{self, Append, Cas, Mixed, Register};
+use super::KeyKind::{self, Append, Cas, Mixed, Register};
 use super::lexer::with_unit;
 use crate::rng::{Stream, derive, generator};
 
@@ -27,7 +27,7 @@ const EVEN: &str = "even";
 #[non_exhaustive]
 pub struct Mix {
     /// The kind of the hot keys of the workload `mixed`.
-    pub keys: WorkloadKind,
+    pub keys: KeyKind,
     /// The percentage of operations that must be writes. The workload chooses the others.
     pub write_percent: u64,
     /// The percentage of the operations on keys that are written once, which sets the amount of data.
@@ -105,7 +105,7 @@ impl Mix {
         let percent = || value.strip_suffix('%')?.parse().ok().filter(|percent| *percent <= 100);
         match name {
             "keys" => {
-                let kind = WorkloadKind::from_str(value, false).ok();
+                let kind = KeyKind::from_str(value, false).ok();
                 self.keys = kind.filter(|kind| [Mixed, Append, Register, Cas].contains(kind))?;
             }
             "writes" => self.write_percent = percent()?,

@@ -7,6 +7,7 @@
 mod action_interval;
 mod conditions;
 mod declare;
+mod defaults;
 pub mod definition;
 pub mod entry;
 mod event_trigger;
@@ -20,8 +21,7 @@ mod mix;
 mod names;
 pub mod node_names;
 mod options;
-mod overrides;
-pub mod script;
+pub mod schedule;
 mod settings;
 pub mod shared_slots;
 mod slot;
@@ -34,6 +34,7 @@ mod trigger;
 pub mod validate;
 mod victims;
 mod walk;
+mod workload_name;
 
 use serde::{Deserialize, Serialize};
 
@@ -59,11 +60,10 @@ pub use mix::SIZE_KB_MAX;
 pub use names::shadowed_names;
 pub use node_names::NodeNames;
 pub use options::{Options, Strategy};
-pub use overrides::{Overrides, span};
-pub use script::{Script, ScriptError};
+pub use schedule::{Schedule, ScheduleError};
 pub use settings::{
     CLIENTS_MAX, CLIENTS_PER_KEY_MAX, KEYS_MAX, NODES_MAX, RATE_MAX, ReadLevel, Settings, TIME_MS_MAX,
-    TIME_MS_MIN, WorkloadKind,
+    TIME_MS_MIN,
 };
 pub use support::{FaultSupport, LeftOut};
 pub use swarm::swarm;
@@ -71,6 +71,7 @@ pub use text::seconds;
 pub use trigger::Trigger;
 pub use victims::{Role, Victims};
 pub use walk::{Absence, DEGRADING_KINDS, HOLD_MS_MAX, Verb, WalkStep};
+pub use workload_name::{KeyKind, WorkloadName};
 
 /// The version of `plan.json`.
 pub const PLAN_VERSION: u32 = 2;

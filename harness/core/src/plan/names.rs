@@ -144,7 +144,7 @@ fn is_reserved(word: &str) -> bool {
 mod tests {
     use super::*;
     use crate::plan::node_names::tests::roles;
-    use crate::plan::script::read_entry;
+    use crate::plan::schedule::read_entry;
     use crate::system::Capabilities;
 
     fn system() -> Capabilities {

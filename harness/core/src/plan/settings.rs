@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, FaultKind};
+use super::{Entry, FaultKind, WorkloadName};
 use crate::failure::{SettingsError, invalid};
 use crate::lab::disk::Disks;
 use crate::text::write_name;
@@ -41,10 +41,8 @@ pub struct Settings {
     pub clients: u32,
     /// The duration of the workload and the faults, in milliseconds.
     pub time_ms: u64,
-    /// The operations that clients send. For a workload that is not among the kinds, this is
-    /// [`WorkloadKind::PLACEHOLDER`], and [`super::Options::workload`] has the name.
-    #[serde(deserialize_with = "kind_or_placeholder")]
-    pub workload: WorkloadKind,
+    /// The operations that clients send.
+    pub workload: WorkloadName,
     /// The fault kinds, sorted and without duplicates.
     #[serde(deserialize_with = "super::stored::read_families")]
     pub faults: Vec<FaultKind>,
@@ -63,72 +61,6 @@ pub struct Settings {
     pub shards: u32,
     /// How long one operation may take before its outcome counts as unknown, in milliseconds.
     pub op_timeout_ms: u64,
-}
-
-/// The workloads of the first releases. Later ones have only a name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
-#[serde(rename_all = "snake_case")]
-pub enum WorkloadKind {
-    /// Puts and gets.
-    Register,
-    /// Appends and gets.
-    Append,
-    /// Puts, gets, and compare-and-sets that usually expect a recently seen value.
-    Cas,
-    /// Transactions that transfer money between accounts and read all balances; the total must not change.
-    Bank,
-    /// Append, register and compare-and-set keys side by side, which exposes lost and duplicated writes.
-    Mixed,
-    /// Transactions that read and append to lists, checked against --consistency-models.
-    ListAppend,
-    /// Maelstrom: requests that return their payload.
-    Echo,
-    /// Maelstrom: ids that must be unique.
-    #[serde(rename = "unique-ids")]
-    UniqueIds,
-    /// Maelstrom: messages that must reach every node.
-    Broadcast,
-    /// Maelstrom: an eventually consistent grow-only set.
-    #[serde(rename = "g-set")]
-    GSet,
-    /// Maelstrom: an eventually consistent counter that only grows.
-    #[serde(rename = "g-counter")]
-    GCounter,
-    /// Maelstrom: an eventually consistent counter.
-    #[serde(rename = "pn-counter")]
-    PnCounter,
-    /// Maelstrom: a linearizable key-value store.
-    #[serde(rename = "lin-kv")]
-    LinKv,
-    /// Maelstrom: append-only logs with offsets.
-    Kafka,
-    /// Maelstrom: transactions on lists.
-    #[serde(rename = "txn-list-append")]
-    TxnListAppend,
-    /// Maelstrom: transactions on registers.
-    #[serde(rename = "txn-rw-register")]
-    TxnRwRegister,
-}
-
-impl WorkloadKind {
-    /// Stands in the settings for a workload that has only a name.
-    pub const PLACEHOLDER: WorkloadKind = WorkloadKind::Mixed;
-
-    /// Whether it is one of Maelstrom's workloads.
-    pub fn is_of_maelstrom(self) -> bool {
-        use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
-        !matches!(self, Register | Append | Cas | Bank | Mixed | ListAppend)
-    }
-
-    /// Whether it is checked against `--consistency-models`.
-    pub fn has_isolation_levels(self) -> bool {
-        matches!(self, Self::ListAppend | Self::TxnListAppend | Self::TxnRwRegister)
-    }
-
-    /// Whether it is checked for linearizability.
-    pub fn is_linearizable(self) -> bool {
-        self == Self::LinKv || !(self.is_of_maelstrom() || self.has_isolation_levels())
-    }
 }
 
 /// The consistency level of reads.
@@ -173,7 +105,7 @@ impl Settings {
                 "from 1ms to 60s, e.g. --op-timeout 2s",
             );
         }
-        let is_transactional = matches!(self.workload, WorkloadKind::Bank | WorkloadKind::ListAppend);
+        let is_transactional = [WorkloadName::BANK, WorkloadName::LIST_APPEND].contains(&self.workload);
         if is_transactional && self.read_level != ReadLevel::Linearizable {
             return invalid(
                 format!("--workload {} reads only in transactions, which have no read level", self.workload),
@@ -209,22 +141,11 @@ impl Settings {
     }
 }
 
-fn kind_or_placeholder<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<WorkloadKind, D::Error> {
-    let name = String::deserialize(deserializer)?;
-    Ok(serde_json::from_value(name.into()).unwrap_or(WorkloadKind::PLACEHOLDER))
-}
-
 fn within(flag: &str, value: u64, low: u64, high: u64) -> Result<(), SettingsError> {
     if (low..=high).contains(&value) {
         return Ok(());
     }
     invalid(format!("{flag} {value} is out of range"), format!("from {low} to {high}"))
-}
-
-impl fmt::Display for WorkloadKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.to_possible_value().ok_or(fmt::Error)?.get_name())
-    }
 }
 
 impl From<ReadLevel> for ordeal_client::wire::ReadLevel {

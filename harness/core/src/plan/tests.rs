@@ -21,7 +21,7 @@ fn settings(seed: u64, nodes: u32, time_ms: u64) -> Settings {
         nodes,
         clients: 10,
         time_ms,
-        workload: WorkloadKind::Register,
+        workload: WorkloadName::REGISTER,
         faults: FaultKind::families().collect::<Vec<_>>(),
         rate: 1_000,
         keys: 5,
@@ -237,7 +237,7 @@ fn settings_out_of_range_are_named() {
     check(|s| s.keys = 2, "--keys 2");
     check(|s| s.shards = 0, "--shards 0");
     check(|s| s.op_timeout_ms = 0, "--op-timeout 0 ms");
-    check(|s| (s.workload, s.read_level) = (WorkloadKind::Bank, ReadLevel::Stale), "--workload bank");
+    check(|s| (s.workload, s.read_level) = (WorkloadName::BANK, ReadLevel::Stale), "--workload bank");
     assert!(settings(1, 5, 30_000).check().is_ok());
 }
 
@@ -250,9 +250,9 @@ fn a_printed_plan_is_a_valid_schedule() {
     assert!(draw(&of_one_group).to_string().contains(summary), "{}", draw(&of_one_group));
     let plan = draw(&settings(42, 5, 30_000));
     let text = plan.to_string();
-    let script: Script = text.parse().unwrap_or_else(|error| panic!("{error}\n{text}"));
-    assert_eq!(script.faults, plan.entries, "{text}");
-    assert_eq!(script.asked.settings(0, timed_families(&script.faults)), plan.settings, "{text}");
+    let schedule: Schedule = text.parse().unwrap_or_else(|error| panic!("{error}\n{text}"));
+    assert_eq!(schedule.entries, plan.entries, "{text}");
+    assert_eq!(schedule.options.settings_for(0, timed_families(&schedule.entries)), plan.settings, "{text}");
     assert!(
         text.contains(
             "84 faults: 6 kills, 6 pauses, 6 partitions, 6 membership changes, 6 transfers, 6 shard migrations, \
@@ -353,11 +353,11 @@ fn handwritten_faults_are_parsed_and_errors_name_the_word() {
 fn a_schedule_is_read_line_by_line_and_errors_name_the_line() {
     let text =
         "# mine\nset nodes 3\nset node-arg --sync=never\n\n2 kill n1 for 1  # the second\n1 pause n2 for 1\n";
-    let script: Script = text.parse().expect("a valid schedule");
-    assert_eq!((script.asked.nodes, script.asked.node_args.len()), (Some(3), 1));
-    assert_eq!(script.faults.iter().map(|planned| planned.at_ms).collect::<Vec<_>>(), [1_000, 2_000]);
+    let schedule: Schedule = text.parse().expect("a valid schedule");
+    assert_eq!((schedule.options.nodes, schedule.options.node_args.len()), (Some(3), 1));
+    assert_eq!(schedule.entries.iter().map(|planned| planned.at_ms).collect::<Vec<_>>(), [1_000, 2_000]);
     let check = |text: &str, expected: &str| {
-        let error = text.parse::<Script>().expect_err(text).to_string();
+        let error = text.parse::<Schedule>().expect_err(text).to_string();
         assert!(error.starts_with(expected) && error.contains("hint: "), "{text}: {error}");
     };
     check("set nodes 3\n1 kill", "line 2: word 3: the line ends, expected a node like n3");
@@ -365,7 +365,7 @@ fn a_schedule_is_read_line_by_line_and_errors_name_the_line() {
     check("set fire 3", "line 1: unexpected argument '--fire'");
     check("set nodes", "line 1: word 3: the line ends, expected its value");
     let settings = settings(1, 3, 10_000);
-    let check_text = |text: &str| check_written(&text.parse::<Script>().expect(text).faults, &settings);
+    let check_text = |text: &str| check_written(&text.parse::<Schedule>().expect(text).entries, &settings);
     assert!(check_text("1 kill n3 for 1\n1 add n4 for 1").is_ok());
     let error = check_text("1 kill n4 for 1").expect_err("the cluster has three nodes").to_string();
     assert!(error.contains("cannot target n4") && error.contains("n1, n2, n3"), "{error}");
@@ -379,13 +379,13 @@ fn a_schedule_is_read_line_by_line_and_errors_name_the_line() {
 
 #[test]
 fn a_schedule_keeps_paths_and_arguments_with_spaces() {
-    let requested = Overrides {
+    let requested = Options {
         node_bin: Some("/My Job #7/ordeal".into()),
         node_args: vec!["--log=a b".to_owned()],
-        ..Overrides::default()
+        ..Options::default()
     };
-    let script = Script { asked: requested, faults: vec![] };
-    assert_eq!(script.to_string().parse(), Ok(script));
+    let schedule = Schedule { options: requested, entries: vec![] };
+    assert_eq!(schedule.to_string().parse(), Ok(schedule));
 }
 
 #[test]
@@ -422,9 +422,9 @@ fn a_rescaled_schedule_means_the_same_to_the_nodes() {
         (1, 100, "0.001 pause n1 for 0.001", "0.001 pause n1 for 0.001"),
         (10, 1, "episode partition", "episode partition"),
     ] {
-        let mut script: Script = before.parse().unwrap();
+        let mut schedule: Schedule = before.parse().unwrap();
         let [from, to] = [from, to].map(|factor| crate::lab::clocks::Speed::new(factor).unwrap());
-        timing::rescale(&mut script.faults, script.asked.time.as_mut(), from, to);
-        assert_eq!(script, after.parse().unwrap(), "{before}");
+        timing::rescale(&mut schedule.entries, schedule.options.time.as_mut(), from, to);
+        assert_eq!(schedule, after.parse().unwrap(), "{before}");
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use ordeal_history::display::counted;
 
 use super::entry::{has_episodes, kinds_of};
-use super::{Entry, KindSet, Overrides, Plan};
+use super::{Entry, KindSet, Options, Plan, Schedule};
 
 /// Formats milliseconds as seconds with three decimals: `12.401 s`.
 #[must_use]
@@ -24,13 +24,17 @@ impl fmt::Display for Plan {
             let nodes = counted(settings.nodes as usize, "node");
             return write!(f, "seed {}: scenario {scenario}, {nodes}", settings.seed);
         }
+        let schedule = Schedule { options: Options::of(settings), entries: self.entries.clone() };
+        write!(f, "{schedule}{}", self.remark())
+    }
+}
+
+impl Plan {
+    /// Returns the comment that ends a printed plan.
+    pub fn remark(&self) -> String {
         let entries = &self.entries;
-        write!(f, "{}", Overrides::of(settings))?;
-        for entry in entries {
-            writeln!(f, "{entry}")?;
-        }
         if has_episodes(entries) {
-            return write!(f, "# episodes run in order until the time is over");
+            return "# episodes run in order until the time is over".to_owned();
         }
         // The kinds that any cluster can have are listed even if the plan lacks them.
         let general = KindSet::all().filter(|kind| kind.is_base() && !kind.family().is_of_groups());
@@ -40,10 +44,8 @@ impl fmt::Display for Plan {
             counts.push(kind.counted(faults.filter(|fault| fault.kind == kind).count()));
         }
         let last_ms = entries.iter().map(Entry::until_ms).max().unwrap_or(0);
-        write!(f, "# {} faults: {}", entries.len(), counts.join(", "))?;
-        match entries.len() {
-            0 => Ok(()),
-            _ => write!(f, "; all undone by {}", seconds(last_ms)),
-        }
+        let end =
+            if entries.is_empty() { String::new() } else { format!("; all undone by {}", seconds(last_ms)) };
+        format!("# {} faults: {}{end}", entries.len(), counts.join(", "))
     }
 }

@@ -232,7 +232,7 @@ impl fmt::Display for WalkStep {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::Script;
+    use crate::plan::Schedule;
 
     #[test]
     fn a_walk_survives_printing() {
@@ -241,7 +241,7 @@ mod tests {
                     then degrade leader n2 disk it full writes 3 then degrade n1 packets to it delay=5ms seed 3 \
                     then return n3 on log \"x\": kill it then stop n3 then disconnect n1 then lead n2 seed 7\n";
         for text in [text, "episode walk steps degrade n1 limit it cpu=20% seed 7\n"] {
-            assert_eq!(text.parse::<Script>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<Schedule>().unwrap().to_string(), text);
         }
     }
 
@@ -260,7 +260,7 @@ mod tests {
             ("kill n1 wait 2", "0% to"),
             (&["kill n1"; 201].join(" then "), "at most 200"),
         ] {
-            let error = format!("episode walk steps {steps}").parse::<Script>().unwrap_err().to_string();
+            let error = format!("episode walk steps {steps}").parse::<Schedule>().unwrap_err().to_string();
             assert!(error.contains(expected), "{steps}: {error}");
         }
     }

@@ -39,7 +39,7 @@ pub fn page(dir: &RunDir) -> anyhow::Result<String> {
     };
     let mut page = Heading::open(verdict).begin(&dir.name(), sentence);
     let settings = dir.read_plan()?.settings;
-    let (nodes, clients, workload) = (settings.nodes, settings.clients, dir.workload_name(&settings));
+    let (nodes, clients, workload) = (settings.nodes, settings.clients, settings.workload.to_string());
     markup::note(
         &mut page,
         &format!("{} · {nodes}-node cluster, {clients} clients, workload {workload}", dir.name()),

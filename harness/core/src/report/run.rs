@@ -25,7 +25,7 @@ pub(super) fn settings(page: &mut String, run: &RunResult) {
         }
         None => {
             let (clients, time) = (settings.clients, seconds(settings.time_ms));
-            let mut load = format!("{clients} clients, {time}, workload {}", dir.workload_name(settings));
+            let mut load = format!("{clients} clients, {time}, workload {}", settings.workload.to_string());
             let has_reads =
                 run.workload.as_ref().is_none_or(|record| record.histories.iter().any(|it| it.key_value));
             if !dir.is_routed() && has_reads {

@@ -12,7 +12,7 @@ use crate::artifacts::{
     SUMMARY_VERSION, Stop, Summary, Unavailability, Wait,
 };
 use crate::cluster::Evidence;
-use crate::plan::{FaultKind, Plan, ReadLevel, Settings, WorkloadKind, draw};
+use crate::plan::{FaultKind, Plan, ReadLevel, Settings, WorkloadName, draw};
 use crate::verdict::{Concluded, SavedFile};
 use crate::verdict::{metrics, window};
 
@@ -24,7 +24,7 @@ fn plan() -> Plan {
         nodes: 5,
         clients: 4,
         time_ms: 30_000,
-        workload: WorkloadKind::Register,
+        workload: WorkloadName::REGISTER,
         faults: FaultKind::families().collect::<Vec<_>>(),
         rate: 10,
         keys: 2,

@@ -1,8 +1,9 @@
 //! Warns if a run's history will not fit into memory for the final check.
 
+use crate::plan::KeyKind;
 use ordeal_history::Operation;
 
-use crate::plan::{Settings, WorkloadKind};
+use crate::plan::Settings;
 
 /// The size of an operation with its names and values, as the partitioned checker estimates it.
 const OPERATION_BYTES: u64 = size_of::<Operation>() as u64 + 128;
@@ -28,9 +29,9 @@ pub(super) fn free_bytes() -> Option<u64> {
 pub(super) fn low_memory_warning(settings: &Settings, free_bytes: u64) -> Option<String> {
     let operations = u64::from(settings.rate).saturating_mul(settings.time_ms) / 1_000;
     let each = OPERATION_BYTES
-        + match settings.workload {
-            WorkloadKind::Register | WorkloadKind::Cas => 0,
-            WorkloadKind::Bank | WorkloadKind::ListAppend => TRANSFER_BYTES,
+        + match settings.workload.key_kind() {
+            Some(KeyKind::Register | KeyKind::Cas) => 0,
+            Some(KeyKind::Bank | KeyKind::ListAppend) => TRANSFER_BYTES,
             _ => LIST_BYTES,
         };
     let (bytes, available) = (operations.saturating_mul(each), free_bytes / PART_OF_MEMORY);

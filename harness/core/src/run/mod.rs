@@ -96,7 +96,7 @@ pub fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow:
     check_changes(settings, system.as_ref())?;
     let capabilities = system.capabilities();
     nemesis::episodes::validate(&spec.entries, settings, spec.kinds, &capabilities)?;
-    let workload = registry::find(&options.workload_name(settings), &capabilities)?;
+    let workload = registry::find(settings.workload.as_str(), &capabilities)?;
     let workloads = [vec![workload.clone()], workload.companions(&capabilities.features)].concat();
     let stop = Arc::new(Latch::new());
     let interrupt = Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?;

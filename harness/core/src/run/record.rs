@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Run;
 use crate::artifacts::{Event, StoreError};
-use crate::plan::{Entry, Item, Script, TIME_MS_MIN, has_episodes};
+use crate::plan::{Entry, Item, Schedule, TIME_MS_MIN, has_episodes};
 use crate::threads::Lock;
 
 impl Run<'_> {
@@ -66,13 +66,14 @@ impl Run<'_> {
         time_ms: Option<u64>,
         comment: &str,
     ) -> Result<(), StoreError> {
-        let (mut overrides, mut options) = (self.spec.overrides(), self.spec.options.clone());
+        let mut options = self.spec.stored_options();
         if let Some(time_ms) = time_ms {
-            (overrides.time, options.auto_time) = (Some(Duration::from_millis(time_ms)), false);
+            options.time = Some(Duration::from_millis(time_ms));
+            options.auto_time = false;
         }
         // The measurement is in real time, but the setting is on the nodes' clocks.
         let measured = self.coverage.locked().failover_ms.map(Duration::from_millis);
         options.failover = options.failover.or(measured.map(|time| options.speed().to_node(time)));
-        self.session.dir.write_schedule_with(&Script { asked: overrides, faults }, &options, comment)
+        self.session.dir.write_schedule(&Schedule { options, entries: faults }, comment)
     }
 }

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
     use crate::artifacts::{RealTimeReplay, Recurrence};
     use crate::node_id::NodeId;
-    use crate::plan::Overrides;
+    use crate::plan::Options;
 
     #[test]
     fn a_suggestion_keeps_the_real_failover_long_enough() {
@@ -176,7 +176,7 @@ mod tests {
         let summary = serde_json::json!({
             "version": 1, "run": "", "dir": dir, "verdict": "valid", "sentence": "", "exit": 0,
             "findings": [], "system": "", "lab_reason": "",
-            "settings": Overrides::default().settings(1, Vec::new()), "clients_ms": 0,
+            "settings": Options::default().settings_for(1, Vec::new()), "clients_ms": 0,
             "operations": {"completed": 0, "failed": 0, "unknown": 0}, "ok_per_s": 0,
             "latency_ms": {"p50": 0, "p99": 0, "max": 0}, "gap_longest_ms": 0, "keys": 0, "keys_unread": 0,
             "faults": [], "check_ms": 0, "anomalies": [], "anomalies_count": 0, "warnings": [],

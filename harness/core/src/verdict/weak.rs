@@ -320,7 +320,6 @@ fn hits_leader(fault: &Fault) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::Overrides;
 
     #[test]
     fn operations_are_few_relative_to_those_sent_and_requested() {
@@ -331,7 +330,8 @@ mod tests {
             (500, 4_000, 9_000, 300, false),
             (2, 55, 0, 3, false),
         ] {
-            let settings = Settings { rate, time_ms: 30_000, ..Overrides::default().settings(1, Vec::new()) };
+            let settings =
+                Settings { rate, time_ms: 30_000, ..Options::default().settings_for(1, Vec::new()) };
             let found = few_operations(Operations { completed, failed, unknown }, &settings, None, "");
             assert_eq!(found.is_some(), is_weak, "{completed} completed at rate {rate}");
         }

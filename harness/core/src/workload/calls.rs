@@ -7,17 +7,11 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::key_workload::{Draw, KeyState, KeyWorkload, Lifetime};
-use crate::plan::WorkloadKind;
+use crate::plan::KeyKind;
 
 /// Draws one operation of a workload. `client` and `number` make a written value unique.
-pub fn draw(
-    kind: WorkloadKind,
-    rng: &mut Pcg64Mcg,
-    key_state: &KeyState,
-    client: ClientId,
-    number: u64,
-) -> Call {
-    kind.in_slot(0).next(&mut Draw { rng, known: key_state, client, number })
+pub fn draw(kind: KeyKind, rng: &mut Pcg64Mcg, key_state: &KeyState, client: ClientId, number: u64) -> Call {
+    super::keys::in_slot(kind, 0).next(&mut Draw { rng, known: key_state, client, number })
 }
 
 pub(super) struct Register;
@@ -102,7 +96,7 @@ mod tests {
     use super::*;
     use crate::rng::{Stream, generator};
 
-    fn calls(kind: WorkloadKind) -> Vec<Call> {
+    fn calls(kind: KeyKind) -> Vec<Call> {
         let mut rng = generator(1, Stream::Lane(0));
         let seen = ["old", "new"].map(Value::from).into();
         let key_state = KeyState { seen, accounts: None };
@@ -112,9 +106,9 @@ mod tests {
     #[test]
     fn each_workload_generates_its_operations_with_unique_values() {
         for (kind, is_its_own) in [
-            (WorkloadKind::Register, (|call| matches!(call, Call::Write(_))) as fn(&Call) -> bool),
-            (WorkloadKind::Append, |call| matches!(call, Call::Append(_))),
-            (WorkloadKind::Cas, |call| matches!(call, Call::Cas { .. })),
+            (KeyKind::Register, (|call| matches!(call, Call::Write(_))) as fn(&Call) -> bool),
+            (KeyKind::Append, |call| matches!(call, Call::Append(_))),
+            (KeyKind::Cas, |call| matches!(call, Call::Cas { .. })),
         ] {
             let calls = calls(kind);
             let reads = calls.iter().filter(|call| **call == Call::Read).count();
@@ -134,7 +128,7 @@ mod tests {
     #[test]
     fn the_checker_recognizes_appended_values() {
         let words: Vec<Call> =
-            calls(WorkloadKind::Append).into_iter().filter(|call| *call != Call::Read).take(2).collect();
+            calls(KeyKind::Append).into_iter().filter(|call| *call != Call::Read).take(2).collect();
         let [Call::Append(first), Call::Append(second)] = &words[..] else { panic!("{words:?}") };
         let both = Value::from(format!("{first}{second}"));
         let calls_made = [
@@ -162,7 +156,7 @@ mod tests {
     fn a_cas_mostly_expects_what_was_seen_last() {
         let new = Some(Value::from("new"));
         let expects_new = |call: &&Call| matches!(call, Call::Cas { expected, .. } if *expected == new);
-        let calls = calls(WorkloadKind::Cas);
+        let calls = calls(KeyKind::Cas);
         let all = calls.iter().filter(|call| matches!(call, Call::Cas { .. })).count();
         let with_new_value = calls.iter().filter(expects_new).count();
         assert!(with_new_value * 10 > all * 7, "{with_new_value} of {all}");

@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use clap::ValueEnum;
 use ordeal_history::models::ModelKind;
 use ordeal_history::{Call, ClientId};
 use rand::seq::IndexedRandom;
@@ -17,7 +16,7 @@ use super::keys::Drawn;
 use super::markers::Markers;
 use super::{Context, Generator, KeyPool, Setup, padding};
 use crate::op::{Completion, Op};
-use crate::plan::{Mix, WorkloadKind};
+use crate::plan::{KeyKind, Mix};
 use crate::system::Feature;
 use crate::threads::Lock;
 
@@ -56,9 +55,8 @@ const fn workload(name: &'static str, about: &'static str) -> Builtin {
 
 fn generator(setup: &Setup) -> Box<dyn Generator> {
     let (clients, keys) = (setup.settings.clients, setup.settings.keys);
-    let name = setup.options.workload_name(&setup.settings);
-    let kind = WorkloadKind::from_str(&name, false).expect("key-value workloads have a kind");
-    let mix = if kind == WorkloadKind::Mixed {
+    let kind = setup.settings.workload.key_kind().expect("key-value workloads have a kind");
+    let mix = if kind == KeyKind::Mixed {
         setup.options.mix(&setup.settings)
     } else {
         Mix { keys: kind, ..Mix::default() }
@@ -68,8 +66,8 @@ fn generator(setup: &Setup) -> Box<dyn Generator> {
     } else {
         KeyPool::new(clients, keys, mix.keys)
     };
-    let features = if kind == WorkloadKind::Mixed { setup.features.clone() } else { Vec::new() };
-    let overwrites = matches!(kind, WorkloadKind::Register | WorkloadKind::Cas | WorkloadKind::Mixed);
+    let features = if kind == KeyKind::Mixed { setup.features.clone() } else { Vec::new() };
+    let overwrites = matches!(kind, KeyKind::Register | KeyKind::Cas | KeyKind::Mixed);
     let markers = overwrites.then(|| Arc::clone(&setup.markers));
     Box::new(KeyValue { mix, markers, ..KeyValue::new(Arc::new(pool), features) })
 }

@@ -12,32 +12,29 @@ use rand_pcg::Pcg64Mcg;
 
 use super::key_workload::Accounts;
 use super::{bank, calls, list_append};
-use crate::plan::{CLIENTS_PER_KEY_MAX, WorkloadKind};
+use crate::plan::{CLIENTS_PER_KEY_MAX, KeyKind};
 use crate::threads::Lock;
 
 pub use super::key_workload::{Draw, KeyState, KeyWorkload, Lifetime, OPS_PER_KEY_MAX, UNKNOWN_PER_KEY_MAX};
 
-impl WorkloadKind {
-    /// The workload of the keys in one slot of the [`KeyPool`].
-    pub fn in_slot(self, slot: usize) -> &'static dyn KeyWorkload {
-        use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
-        match self {
-            Register => &calls::Register,
-            Append => &calls::Append,
-            Cas => &calls::Cas,
-            Bank => &bank::Bank,
-            ListAppend => &list_append::ListAppend,
-            // The first slot is the hottest, and appends reveal the most: a read shows every write, in order.
-            Mixed => [Append, Register, Append, Cas][slot % 4].in_slot(slot),
-            other => unreachable!("{other} has no key-value calls"),
-        }
+/// Returns the workload of the keys in one slot of the [`KeyPool`].
+pub fn in_slot(kind: KeyKind, slot: usize) -> &'static dyn KeyWorkload {
+    use KeyKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
+    match kind {
+        Register => &calls::Register,
+        Append => &calls::Append,
+        Cas => &calls::Cas,
+        Bank => &bank::Bank,
+        ListAppend => &list_append::ListAppend,
+        // The first slot is the hottest, and appends reveal the most: a read shows every write, in order.
+        Mixed => in_slot([Append, Register, Append, Cas][slot % 4], slot),
     }
 }
 
 /// The keys of a run.
 #[derive(Debug)]
 pub struct KeyPool {
-    kind: WorkloadKind,
+    kind: KeyKind,
     /// The number of workers, if the pool is partitioned among them.
     workers: Option<u32>,
     slots: Mutex<Slots>,
@@ -72,7 +69,7 @@ struct Live {
 impl KeyPool {
     /// A pool partitioned among `workers`, which needs at least one key per four workers.
     #[must_use]
-    pub fn new(workers: u32, keys: u32, workload: WorkloadKind) -> Self {
+    pub fn new(workers: u32, keys: u32, workload: KeyKind) -> Self {
         assert!(
             keys >= workers.div_ceil(CLIENTS_PER_KEY_MAX),
             "{keys} keys are too few for {workers} workers"
@@ -81,7 +78,7 @@ impl KeyPool {
     }
 
     /// A pool in which every worker uses every key.
-    pub fn shared(keys: u32, kind: WorkloadKind) -> Self {
+    pub fn shared(keys: u32, kind: KeyKind) -> Self {
         let mut slots = Slots::default();
         slots.live = (0..keys as usize).map(|slot| slots.new_key(kind, slot)).collect();
         KeyPool { kind, workers: None, slots: Mutex::new(slots) }
@@ -131,7 +128,7 @@ impl KeyPool {
     }
 
     pub(super) fn workload(&self, drawn: &Drawn) -> &'static dyn KeyWorkload {
-        self.kind.in_slot(drawn.slot)
+        in_slot(self.kind, drawn.slot)
     }
 
     pub(super) fn record(&self, drawn: &Drawn, call: &Call, outcome: &Outcome) {
@@ -145,7 +142,7 @@ impl KeyPool {
 
     pub(super) fn final_reads(&self) -> Vec<(Arc<str>, Call)> {
         let slots = self.slots.locked();
-        slots.all.iter().map(|(key, slot)| (Arc::clone(key), self.kind.in_slot(*slot).read())).collect()
+        slots.all.iter().map(|(key, slot)| (Arc::clone(key), in_slot(self.kind, *slot).read())).collect()
     }
 
     /// Does nothing if the key has been replaced since it was drawn.
@@ -158,7 +155,8 @@ impl KeyPool {
     }
 
     fn replace_if_expired(&self, slots: &mut Slots, slot: usize) {
-        let limit = if self.workers.is_some() { Lifetime::SHORT } else { self.kind.in_slot(slot).lifetime() };
+        let limit =
+            if self.workers.is_some() { Lifetime::SHORT } else { in_slot(self.kind, slot).lifetime() };
         let live = &slots.live[slot];
         // One operation is reserved for the final read.
         if live.operations + 1 >= live.early_end.unwrap_or(limit.operations) || live.unknown >= limit.unknown
@@ -169,8 +167,8 @@ impl KeyPool {
 }
 
 impl Slots {
-    fn new_key(&mut self, kind: WorkloadKind, slot: usize) -> Live {
-        let (workload, number) = (kind.in_slot(slot), self.all.len() as u64);
+    fn new_key(&mut self, kind: KeyKind, slot: usize) -> Live {
+        let (workload, number) = (in_slot(kind, slot), self.all.len() as u64);
         let name = Arc::from(workload.key_name(number));
         self.all.push((Arc::clone(&name), slot));
         Live { name, early_end: workload.early_end(number), ..Live::default() }
@@ -186,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_shared_pool_has_hot_long_lived_keys() {
-        let pool = KeyPool::shared(9, WorkloadKind::Register);
+        let pool = KeyPool::shared(9, KeyKind::Register);
         let mut rng = generator(1, Stream::Lane(0));
         let keys: Vec<_> = (0..9_000).map(|turn| pool.draw(turn % 36, &mut rng).key).collect();
         let uses = |name: &str| keys.iter().filter(|key| &***key == name).count();
@@ -198,7 +196,7 @@ mod tests {
     fn a_key_has_few_clients_and_few_operations_and_every_client_has_a_key() {
         for workers in 1..=25u32 {
             for keys in workers.div_ceil(4)..workers + 3 {
-                let pool = KeyPool::new(workers, keys, WorkloadKind::Register);
+                let pool = KeyPool::new(workers, keys, KeyKind::Register);
                 let mut rng = generator(u64::from(workers), Stream::Lane(0));
                 let mut used: BTreeMap<Arc<str>, (u32, BTreeSet<u32>)> = BTreeMap::new();
                 for turn in 0..1_000 {
@@ -220,7 +218,7 @@ mod tests {
 
     #[test]
     fn transactions_meet_both_new_and_long_lists() {
-        let (pool, mut rng) = (KeyPool::shared(3, WorkloadKind::ListAppend), generator(1, Stream::Lane(0)));
+        let (pool, mut rng) = (KeyPool::shared(3, KeyKind::ListAppend), generator(1, Stream::Lane(0)));
         let mut uses = BTreeMap::<_, u32>::new();
         let mut ages = Vec::new();
         for _ in 0..10_000 {
@@ -234,7 +232,7 @@ mod tests {
 
     #[test]
     fn many_unknown_outcomes_retire_a_key() {
-        let pool = KeyPool::new(1, 1, WorkloadKind::Register);
+        let pool = KeyPool::new(1, 1, KeyKind::Register);
         let mut rng = generator(1, Stream::Lane(0));
         let first = pool.draw(0, &mut rng);
         for _ in 0..UNKNOWN_PER_KEY_MAX {
@@ -250,7 +248,7 @@ mod tests {
 
     #[test]
     fn the_newest_values_are_remembered() {
-        let pool = KeyPool::new(1, 1, WorkloadKind::Cas);
+        let pool = KeyPool::new(1, 1, KeyKind::Cas);
         let mut rng = generator(1, Stream::Lane(0));
         let drawn = pool.draw(0, &mut rng);
         for number in 0..10 {

@@ -87,8 +87,15 @@ pub fn trial(
         true => Recorder::create(&path, &Header::default())?,
         false => Recorder::create_empty(&path, Instant::now())?,
     };
-    let settings = Settings { clients: 1, keys: 1, rate: 1_000, op_timeout_ms: 5_000, ..settings.clone() };
-    let options = Options { workload: Some(name.to_owned()), ..Options::default() };
+    let settings = Settings {
+        workload: name.into(),
+        clients: 1,
+        keys: 1,
+        rate: 1_000,
+        op_timeout_ms: 5_000,
+        ..settings.clone()
+    };
+    let options = Options::default();
     let part = Part::new(entry.clone(), (&settings, &options), system, members, (Arc::new(recorder), dir))?;
     let (workers, since) = (Box::new(Workers::start_part(part, false)?), Instant::now());
     let is_broken = || system.check_protocol().is_err();

@@ -2,13 +2,14 @@
 
 use std::sync::{Arc, Mutex};
 
+use crate::plan::Options;
 use anyhow::{Context, bail, ensure};
-use clap::ValueEnum;
+use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::process::ProcessWorkload;
 use super::{Workload, key_value, maelstrom};
-use crate::plan::WorkloadKind;
+use crate::plan::WorkloadName;
 use crate::system::{Capabilities, ExternalSystem, Feature, printable};
 use crate::threads::Lock;
 
@@ -110,6 +111,38 @@ pub fn find(name: &str, system: &Capabilities) -> anyhow::Result<Entry> {
     })
 }
 
+/// Finds the workload that the options name, and refuses consistency models that it cannot be checked against.
+pub fn select(options: &mut Options, capabilities: &Capabilities) -> anyhow::Result<Entry> {
+    use Consistency::{Acknowledged, Durable, Sequential};
+    use ConsistencyOptions::{Fixed, Isolation, Objects};
+    let entry = find(options.settings().workload.as_str(), capabilities)?;
+    ensure!(
+        !entry.is_jobs() || options.system.is_some(),
+        "the workload jobs needs a system with workers\nhint: name one with --system; see docs/workloads.md"
+    );
+    for model in &options.consistency_models {
+        let hint = match (entry.consistency_options(), model.consistency()) {
+            _ if entry.is_jobs() => "leave it out, and set `promise` in [jobs] of the system file",
+            (Some(Fixed), None | Some(Acknowledged | Durable | Sequential)) => {
+                "leave it out, or use --workload list-append or mixed"
+            }
+            (Some(Objects), None) => {
+                "use linearizable, sequential, durable or acknowledged, or --workload list-append"
+            }
+            (Some(Isolation), Some(Acknowledged | Durable)) => {
+                "use an isolation level, such as read-committed"
+            }
+            _ => continue,
+        };
+        let name = entry.workload().name();
+        bail!("--consistency-models {model} does not apply to the workload {name}\nhint: {hint}");
+    }
+    if entry.consistency_options() == Some(Fixed) {
+        options.consistency_models.clear();
+    }
+    Ok(entry)
+}
+
 /// Adds a workload for the rest of this process. It hides a built-in one with the same name.
 pub fn register(workload: Arc<dyn Workload>) -> anyhow::Result<()> {
     let name = workload.name();
@@ -119,7 +152,7 @@ pub fn register(workload: Arc<dyn Workload>) -> anyhow::Result<()> {
         "the name of a workload has 1 to 64 letters, digits, `-` or `_`, but this is {name:?}"
     );
     ensure!(
-        WorkloadKind::from_str(name, false).is_err(),
+        !WorkloadName::from(name).is_reserved(),
         "`{name}` is the name of a built-in workload\nhint: choose another"
     );
     REGISTERED.locked().push(workload);
@@ -148,4 +181,23 @@ pub fn register_file(system: &ExternalSystem) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserved_names_are_those_of_the_key_value_and_maelstrom_workloads() {
+        let names = Vec::from_iter(of_maelstrom().iter().map(|builtin| builtin.name));
+        assert_eq!(names, WorkloadName::OF_MAELSTROM);
+        for builtin in general().chain(OF_FILES) {
+            assert_eq!(
+                WorkloadName::from(builtin.name).is_reserved(),
+                builtin.is_key_value,
+                "{}",
+                builtin.name
+            );
+        }
+    }
 }

@@ -21,7 +21,7 @@ use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::{FaultProfile, Lab, LabKind, ProxyLab, Traffic};
 use crate::latch::Latch;
-use crate::plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadKind};
+use crate::plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadName};
 use crate::rng::{Stream, generator};
 use crate::run::interrupt::Interrupt;
 use crate::run::progress::Screen;
@@ -86,7 +86,7 @@ fn settings(scenario: &Scenario, seed: u64) -> Settings {
         nodes: scenario.nodes,
         clients: 32,
         time_ms: u64::from(scenario.seconds) * 1_000,
-        workload: WorkloadKind::Append,
+        workload: WorkloadName::APPEND,
         faults: Vec::new(),
         rate: 1_000,
         keys: 32,

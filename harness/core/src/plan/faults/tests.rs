@@ -6,7 +6,7 @@ use crate::cluster::Action;
 use crate::lab::Link;
 use crate::plan::Definition;
 use crate::plan::injectable::{Injected, Site};
-use crate::plan::{Entry, Fault, FaultKind, Script, Words};
+use crate::plan::{Entry, Fault, FaultKind, Schedule, Words};
 
 #[test]
 fn names_and_keywords_are_unique_and_something_draws_each_kind() {
@@ -40,7 +40,7 @@ fn faults_without_a_record_survive_printing_and_json() {
         ("1.000 cut leader n2 > n4 for 1.000", "partition", "partition"),
         ("1.000 packets along n1 n2 > n3 delay=5ms seed 7 for 1.000", "packets", "packets"),
     ] {
-        let faults = line.parse::<Script>().unwrap().faults;
+        let faults = line.parse::<Schedule>().unwrap().entries;
         assert_eq!(faults[0].to_string(), line);
         assert_eq!(faults[0].fault().unwrap().kind.category().to_string(), category, "{line}");
         let json = serde_json::json!(faults[0]);
@@ -86,7 +86,7 @@ fn times_take_units() {
             "episode long-outage with syncs=0/1000/3,outage=90000ms seed 0",
         ),
     ] {
-        assert_eq!(written.parse::<Script>().unwrap().faults[0].to_string(), printed);
+        assert_eq!(written.parse::<Schedule>().unwrap().entries[0].to_string(), printed);
     }
 }
 
@@ -103,7 +103,7 @@ fn mistakes_are_named() {
         ("1 kill n1 for 1d", "500ms"),
         ("18446744073709551 kill n1 for 18446744073709551", "at most a year"),
     ] {
-        let error = line.parse::<Script>().expect_err(line).to_string();
+        let error = line.parse::<Schedule>().expect_err(line).to_string();
         assert!(error.contains(expected), "{line}: {error}");
     }
 }

@@ -71,7 +71,7 @@ impl Audit {
         }
         let camera =
             Arc::new(Camera { origin, disks: Mutex::default(), has_refused: AtomicBool::new(false) });
-        let workload = spec.options.workload_name(settings);
+        let workload = settings.workload.to_string();
         let obstacle = || match spec.disks() {
             _ if capabilities.copy_obstacle.is_some() => capabilities.copy_obstacle.clone(),
             _ if !WORKLOADS.contains(&workload.as_str()) => {

@@ -13,7 +13,7 @@ use super::diagnostics;
 use crate::artifacts::{Event, Stop, StoreError};
 use crate::cluster::Cluster;
 use crate::latch::Latch;
-use crate::plan::WorkloadKind;
+use crate::plan::WorkloadName;
 use crate::run::Run;
 use crate::threads::alongside;
 
@@ -79,7 +79,7 @@ impl Run<'_> {
     /// Creates a checker for the events recorded from now on, if one was requested and it supports the
     /// workload. It requires unique values that only plain writes set.
     pub fn online_checker(&self) -> Option<OnlineChecker> {
-        let is_supported = self.spec.settings().workload == WorkloadKind::Register;
+        let is_supported = self.spec.settings().workload == WorkloadName::REGISTER;
         (is_supported && self.spec.checks.stop_at_violation)
             .then(|| OnlineChecker::of(self.session.recorder.tap(WAITING_MAX)))
     }

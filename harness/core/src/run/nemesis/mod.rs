@@ -33,7 +33,7 @@ use crate::problem::{Problem, ProblemKind};
 use crate::workload::Clients;
 use active::ActiveFaults;
 use admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
-use schedule::{Schedule, ScheduleError};
+use schedule::{ScheduleError, TimedFaults};
 pub use tolerated::make_tolerated;
 pub use trigger::check_triggers;
 
@@ -134,7 +134,7 @@ impl Run<'_> {
                 let log = FaultLog { events: &self.session.events, now_ns: &now_ns };
                 let entries = self.spec.entries.clone();
                 let schedule =
-                    Schedule::of_entries(self.spec.settings(), entries, target, log, &active_faults)
+                    TimedFaults::of_entries(self.spec.settings(), entries, target, log, &active_faults)
                         .without(self.spec.excluded);
                 ended(schedule.run(start, self.session.stop).map(|()| None))
             }));

@@ -21,7 +21,7 @@ use crate::system::faults::{Driver, Effect};
 use crate::units::millis;
 
 /// A schedule in progress.
-pub struct Schedule<'a> {
+pub struct TimedFaults<'a> {
     settings: &'a Settings,
     /// A fault's number is its position here.
     entries: Vec<Entry>,
@@ -48,7 +48,7 @@ enum Step {
     Begin,
 }
 
-impl<'a> Schedule<'a> {
+impl<'a> TimedFaults<'a> {
     /// Creates a schedule.
     pub fn new(
         plan: &'a Plan,
@@ -57,7 +57,7 @@ impl<'a> Schedule<'a> {
         now_ns: &'a (dyn Fn() -> u64 + Sync),
         active_faults: &'a ActiveFaults,
     ) -> Self {
-        Schedule::of_entries(
+        TimedFaults::of_entries(
             &plan.settings,
             plan.entries.clone(),
             target,
@@ -74,7 +74,7 @@ impl<'a> Schedule<'a> {
         active_faults: &'a ActiveFaults,
     ) -> Self {
         let injector = Injector::new(settings.spare(), target, log);
-        Schedule { settings, entries, target, active_faults, injector, watches: BTreeMap::new() }
+        TimedFaults { settings, entries, target, active_faults, injector, watches: BTreeMap::new() }
     }
 
     /// Keeps a fault from taking the form of one of these kinds.

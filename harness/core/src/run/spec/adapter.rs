@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rand_pcg::Pcg64Mcg;
 
-use super::{Layer, TestSpec};
+use super::TestSpec;
 use crate::lab::{Choice, NetChoice};
 use crate::node_id::NodeId;
 use crate::plan::{self, Entry, FaultSelection, Options, Settings};
@@ -26,15 +26,15 @@ pub trait Adapter: Send + Sync {
 
     /// Draws a size, a workload and the like, where the layer has none. If they turn out to conflict with its other
     /// settings, the run draws again.
-    fn draw_setup(&self, _layer: &mut Layer, _rng: &mut Pcg64Mcg) {}
+    fn draw_setup(&self, _layer: &mut Options, _rng: &mut Pcg64Mcg) {}
 
     /// Fills in the system's defaults, and refuses settings that do not apply to it.
-    fn complete(&self, layer: Layer) -> anyhow::Result<Layer> {
-        Ok(layer)
+    fn complete(&self, options: Options) -> anyhow::Result<Options> {
+        Ok(options)
     }
 
     /// Adds the system's own defaults for the aimed strategy.
-    fn tune(&self, _layer: &mut Layer) {}
+    fn tune(&self, _layer: &mut Options) {}
 
     /// Returns the fault kinds that the machine and the system allow.
     fn allowed_faults(

@@ -11,11 +11,12 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 
-use super::{Layer, TestSpec};
+use super::TestSpec;
 use crate::plan::FaultKind::{
     self, Damage, Disk, Kill, KillMover, Members, Packets, Partition, Pause, Power, Transfer,
 };
-use crate::plan::{ActionInterval, KindSet, Mix, RATE_MAX, SIZE_KB_MAX, Variation, WorkloadKind};
+use crate::plan::Options;
+use crate::plan::{ActionInterval, KindSet, Mix, RATE_MAX, SIZE_KB_MAX, Variation, WorkloadName};
 use crate::rng::{Stream, derive, generator};
 use crate::system::{Capabilities, Feature};
 
@@ -51,9 +52,9 @@ const MAIN_KINDS: [FaultKind; 4] = [Kill, Power, Partition, Pause];
 const CRASHES: [FaultKind; 5] = [Kill, Power, Disk, Damage, KillMover];
 
 /// Returns the generator for one variation. Each has its own, so that fixing one condition changes no other.
-pub(super) fn generator_of(layer: &Layer, variation: Variation) -> Option<Pcg64Mcg> {
-    let seed = derive(layer.settings().seed, Stream::Swarm);
-    layer.options.varies(variation).then(|| generator(seed, Stream::Lane(variation as u32)))
+pub(super) fn generator_of(options: &Options, variation: Variation) -> Option<Pcg64Mcg> {
+    let seed = derive(options.settings().seed, Stream::Swarm);
+    options.varies(variation).then(|| generator(seed, Stream::Lane(variation as u32)))
 }
 
 /// A condition that takes turns over consecutive seeds. A short night has few runs, and independent draws could all fall
@@ -91,8 +92,8 @@ pub(super) fn rate(usual: u32, may_rise: bool, rng: &mut Pcg64Mcg) -> u32 {
 }
 
 /// Draws the parts of the mix that apply to the workload and the system.
-pub(super) fn mix(layer: &Layer, system: &Capabilities, rng: &mut Pcg64Mcg) -> Mix {
-    let settings = layer.settings();
+pub(super) fn mix(options: &Options, system: &Capabilities, rng: &mut Pcg64Mcg) -> Mix {
+    let settings = options.settings();
     let rate = u64::from(settings.rate.max(1));
     let moderate = Mix::of_seed(settings.seed);
     let has = |feature| system.features.contains(&feature);
@@ -106,7 +107,7 @@ pub(super) fn mix(layer: &Layer, system: &Capabilities, rng: &mut Pcg64Mcg) -> M
     if rng.random_bool(EXAGGERATED) {
         mix.burst_period_ms = Some(log_uniform(BURST_PERIOD_MS, rng).into());
     }
-    if layer.workload_name() != WorkloadKind::Mixed.to_string() {
+    if options.settings().workload != WorkloadName::MIXED {
         return mix;
     }
 
@@ -235,7 +236,7 @@ impl TestSpec {
         let mut parts = vec![
             nodes,
             faults.to_owned(),
-            format!("{} at {}/s", options.workload_name(settings), settings.rate),
+            format!("{} at {}/s", settings.workload.to_string(), settings.rate),
         ];
         if settings.groups > 1 {
             parts[0] += &format!(", {} groups", settings.groups);

@@ -10,13 +10,13 @@ use rand_pcg::Pcg64Mcg;
 
 use super::adapter::machine_faults;
 use super::draw;
-use super::{Adapter, Layer, Target, TestSpec};
+use super::{Adapter, Target, TestSpec};
 use crate::exit::Cause;
 use crate::failure::Failure;
 use crate::lab::NetChoice;
 use crate::lab::clocks::Speed;
 use crate::node_id::NodeId;
-use crate::plan::{self, FaultKind, FaultSelection, KindSet, Options, Settings, WorkloadKind};
+use crate::plan::{self, FaultKind, FaultSelection, KindSet, Options, Settings, WorkloadName};
 use crate::rng::{Stream, derive, generator};
 use crate::run::commands::CommandTransport;
 use crate::system::external::{InvalidFile, PRESETS, SetError, SystemSummary, jobs};
@@ -58,7 +58,7 @@ pub struct FileAdapter {
     pub system: Arc<ExternalSystem>,
     pub summary: SystemSummary,
     /// The file's `[defaults]`.
-    pub defaults: Layer,
+    pub defaults: Options,
 }
 
 impl FileAdapter {
@@ -73,7 +73,7 @@ impl FileAdapter {
         let mut system = ExternalSystem::load(name, set).map_err(Self::failure)?;
         if let Some(seed) = seed {
             // An error in the defaults is reported below.
-            let speed = speed.or_else(|| read_defaults(&system).ok()?.options.speed).unwrap_or_default();
+            let speed = speed.or_else(|| read_defaults(&system).ok()?.speed).unwrap_or_default();
             let drawn = draw_parameters(&system, set, seed, speed);
             system.assign(name, &drawn).map_err(Self::failure)?;
             set.splice(..0, drawn);
@@ -95,15 +95,15 @@ impl FileAdapter {
     }
 
     /// Selects a workload. If that is the one of commands or jobs, which are far heavier than requests, it adds their defaults.
-    pub fn fill_command_defaults(&self, workload: &str, layer: &mut Layer) {
+    pub fn fill_command_defaults(&self, workload: &str, options: &mut Options) {
         self.system.select_workload(workload);
         if self.system.runs_commands() {
-            layer.overrides.clients.get_or_insert(COMMANDS_AT_ONCE);
-            layer.overrides.rate.get_or_insert(COMMANDS_PER_SECOND);
+            options.clients.get_or_insert(COMMANDS_AT_ONCE);
+            options.rate.get_or_insert(COMMANDS_PER_SECOND);
         } else if workload == jobs::WORKLOAD && self.system.takes_jobs() {
-            layer.overrides.clients.get_or_insert(JOB_CLIENTS);
-            layer.overrides.rate.get_or_insert(JOBS_PER_SECOND);
-            layer.overrides.op_timeout.get_or_insert(SUBMIT_TIMEOUT);
+            options.clients.get_or_insert(JOB_CLIENTS);
+            options.rate.get_or_insert(JOBS_PER_SECOND);
+            options.op_timeout.get_or_insert(SUBMIT_TIMEOUT);
         }
     }
 
@@ -141,7 +141,7 @@ impl Adapter for FileAdapter {
     fn open(&self, spec: &TestSpec) -> anyhow::Result<Target> {
         self.system.check_installed()?;
         self.system.check_network(spec.environment.net)?;
-        self.system.select_workload(&spec.options.workload_name(spec.settings()));
+        self.system.select_workload(spec.settings().workload.as_str());
         let mut target = Target::new(self.system.clone());
         if self.system.runs_commands() {
             target.transport = Box::new(CommandTransport::new(self.system.clone(), spec.settings().seed)?);
@@ -157,63 +157,63 @@ impl Adapter for FileAdapter {
         self.system.capabilities()
     }
 
-    fn draw_setup(&self, layer: &mut Layer, rng: &mut Pcg64Mcg) {
+    fn draw_setup(&self, options: &mut Options, rng: &mut Pcg64Mcg) {
         let can_grow = self.summary.roles.is_empty() && self.system.check_size(LARGE_CLUSTER).is_ok();
         let share = if self.system.capabilities().fails_over {
             LARGE_CLUSTER_SHARE
         } else {
             LARGE_CLUSTER_SHARE_WITHOUT_FAILOVER
         };
-        if draw::Rotation::ClusterSize.position(layer.settings().seed) < share && can_grow {
-            layer.overrides.nodes.get_or_insert(LARGE_CLUSTER);
+        if draw::Rotation::ClusterSize.position(options.settings().seed) < share && can_grow {
+            options.nodes.get_or_insert(LARGE_CLUSTER);
         }
-        let usual = self.defaults.workload_name();
+        let usual = self.defaults.settings().workload.to_string();
         let others: Vec<&str> =
             self.summary.workloads.iter().map(String::as_str).filter(|name| *name != usual).collect();
-        layer.draw_workload(&others, rng);
+        options.draw_workload(&others, rng);
     }
 
-    fn complete(&self, mut layer: Layer) -> anyhow::Result<Layer> {
+    fn complete(&self, mut options: Options) -> anyhow::Result<Options> {
         let (SystemSummary { name: system, workloads, .. }, mut defaults) =
             (&self.summary, self.defaults.clone());
-        let promised = std::mem::take(&mut defaults.options.consistency_models);
-        layer.infer_workload();
-        let mut layer = layer.over(defaults);
-        let (name, entry) = (layer.workload_name(), layer.check_workload(&self.system.capabilities())?);
-        layer.refuse_store_flags(false)?;
-        self.fill_command_defaults(&name, &mut layer);
+        let promised = std::mem::take(&mut defaults.consistency_models);
+        options.infer_workload();
+        let mut options = options.over(defaults);
+        let name = options.settings().workload.to_string();
+        let entry = registry::select(&mut options, &self.system.capabilities())?;
+        options.refuse_store_flags(false)?;
+        self.fill_command_defaults(&name, &mut options);
         ensure!(
-            !self.system.runs_commands() || layer.options.consistency_models.is_empty(),
+            !self.system.runs_commands() || options.consistency_models.is_empty(),
             "--consistency-models does not apply to commands, which make their own checks\nhint: leave it out"
         );
         ensure!(
-            !workloads.is_empty() || layer.options.test.is_some(),
+            !workloads.is_empty() || options.test.is_some(),
             "{system} has no client\nhint: add [commands], or `client`, `workloads` and a port named `client`; in a compose file, to `x-ordeal`"
         );
         ensure!(
-            workloads.contains(&name)
-                || (entry.consistency_options().is_none() && layer.options.test.is_some()),
+            workloads.contains(&name) || (entry.consistency_options().is_none() && options.test.is_some()),
             "{system} does not support the workload {name}\nhint: its workloads are {}",
             workloads.join(", ")
         );
-        let settings = layer.settings();
+        let settings = options.settings();
         self.system.check_size(settings.nodes)?;
         if settings.workload.is_of_maelstrom() {
             // Only Maelstrom's transport has the higher limits of these workloads.
-            Settings { workload: WorkloadKind::PLACEHOLDER, ..settings }.check()?;
+            Settings { workload: WorkloadName::MIXED, ..settings }.check()?;
         }
-        if layer.options.consistency_models.is_empty() {
-            layer.options.consistency_models.extend(promised.into_iter().filter(|model| entry.takes(model)));
+        if options.consistency_models.is_empty() {
+            options.consistency_models.extend(promised.into_iter().filter(|model| entry.takes(model)));
         }
         // Availability is measured per shard, and another system's shards are unknown.
-        layer.overrides.shards = Some(1);
+        options.shards = Some(1);
         // The stored schedule must work from any directory.
-        if let Some(name) = &mut layer.options.system
+        if let Some(name) = &mut options.system
             && PRESETS.iter().all(|(preset, _)| preset != name)
         {
             *name = std::path::absolute(&name)?.display().to_string();
         }
-        Ok(layer)
+        Ok(options)
     }
 
     fn allowed_faults(
@@ -253,10 +253,11 @@ fn draw_parameters(system: &ExternalSystem, pinned: &[String], seed: u64, speed:
     vary.into_iter().filter_map(draw).collect()
 }
 
-fn read_defaults(system: &ExternalSystem) -> anyhow::Result<Layer> {
+fn read_defaults(system: &ExternalSystem) -> anyhow::Result<Options> {
     let hint = format!("hint: it takes these flags of `ordeal run`: {}", DEFAULT_FLAGS.join(", "));
-    system.defaults()?.into_iter().try_fold(Layer::default(), |defaults, (flag, value)| {
+    system.defaults()?.into_iter().try_fold(Options::default(), |defaults, (flag, value)| {
         ensure!(DEFAULT_FLAGS.contains(&flag.as_str()), "[defaults]: unknown key {flag:?}\n{hint}");
-        Ok(defaults.over(Layer::read(&flag, &value).map_err(|error| anyhow!("[defaults]: {error}\n{hint}"))?))
+        Ok(defaults
+            .over(Options::read(&flag, &value).map_err(|error| anyhow!("[defaults]: {error}\n{hint}"))?))
     })
 }

@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::{Adapter, Layer, Target, TestSpec};
+use super::{Adapter, Target, TestSpec};
 use crate::lab::router::{self, RouterConfig};
 use crate::lab::{Choice, NetChoice};
 use crate::node_id::NodeId;
 use crate::plan::maelstrom::Parameters;
-use crate::plan::{
-    self, Entry, FaultKind, FaultSelection, Options, Overrides, Settings, Strategy, WorkloadKind,
-};
+use crate::plan::{self, Entry, FaultKind, FaultSelection, Options, Settings, Strategy, WorkloadName};
 use crate::system::{Capabilities, MaelstromSystem};
 use crate::workload::{maelstrom, registry};
 
@@ -24,7 +22,7 @@ impl Adapter for MaelstromAdapter {
         let (parameters, settings) = (&self.0, spec.settings());
         let nodes = parameters.nodes(settings.nodes)?;
         let names = Vec::from_iter(nodes.iter().map(|(_, name)| name.as_str()));
-        let topology = maelstrom::topology(settings.workload, parameters, &names);
+        let topology = maelstrom::topology(&settings.workload, parameters, &names);
         let router = RouterConfig {
             nodes,
             latency: parameters.latency(),
@@ -44,45 +42,43 @@ impl Adapter for MaelstromAdapter {
             recovers: false,
             reports_leader: false,
             // No other workload needs a leader.
-            fails_over: settings.workload == WorkloadKind::LinKv,
+            fails_over: settings.workload == WorkloadName::LIN_KV,
             recovery_time: self.0.recovery_time(),
             tolerates_corrupt_packets: false,
             ..Capabilities::default()
         }
     }
 
-    fn complete(&self, mut layer: Layer) -> anyhow::Result<Layer> {
-        let node_bin = layer.overrides.node_bin.as_ref();
+    fn complete(&self, mut options: Options) -> anyhow::Result<Options> {
+        let node_bin = options.node_bin.as_ref();
         node_bin.context("--system maelstrom needs a node\nhint: name it with --node-bin")?;
-        let workload = *layer.overrides.workload.get_or_insert(WorkloadKind::LinKv);
-        let name = layer.workload_name();
+        let workload = options.workload.get_or_insert(WorkloadName::LIN_KV).clone();
         ensure!(
-            registry::of_maelstrom().iter().any(|builtin| builtin.name == name),
-            "Maelstrom nodes do not support the workload {name}\nhint: see `ordeal maelstrom test --help`"
+            workload.is_of_maelstrom(),
+            "Maelstrom nodes do not support the workload {workload}\nhint: see `ordeal maelstrom test --help`"
         );
-        layer.check_workload(&Capabilities::default())?;
-        layer.refuse_store_flags(true)?;
+        registry::select(&mut options, &Capabilities::default())?;
+        options.refuse_store_flags(true)?;
         ensure!(
-            layer.options.upgrade_from.is_none(),
+            options.upgrade_from.is_none(),
             "Maelstrom nodes cannot be upgraded\nhint: leave out --upgrade-from"
         );
         let named = u32::try_from(self.0.nodes.len()).ok().filter(|count| *count > 0);
-        let nodes = *layer.overrides.nodes.get_or_insert(named.unwrap_or(5));
+        let nodes = *options.nodes.get_or_insert(named.unwrap_or(5));
         let mut timeout = Duration::from_secs(5);
-        if workload == WorkloadKind::LinKv {
+        if workload == WorkloadName::LIN_KV {
             timeout = (10 * self.0.latency().mean).clamp(Duration::from_secs(1), Duration::from_secs(60));
         }
-        layer.options.strategy.get_or_insert(Strategy::Uniform);
-        layer.overrides = layer.overrides.or(Overrides {
+        options.strategy.get_or_insert(Strategy::Uniform);
+        Ok(options.over(Options {
             clients: Some(nodes),
             time: Some(Duration::from_secs(60)),
             rate: Some(5),
             keys: Some(10),
             shards: Some(1),
             op_timeout: Some(timeout),
-            ..Overrides::default()
-        });
-        Ok(layer)
+            ..Options::default()
+        }))
     }
 
     /// The faults that Maelstrom does not have must be named.

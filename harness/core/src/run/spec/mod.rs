@@ -1,7 +1,7 @@
 //! The specification of a test, and how it is resolved.
 //!
 //! ```text
-//!   flags, schedule ─▶ Layer ─▶ the defaults of an Adapter ─▶ resolve ─▶ TestSpec ─▶ run
+//!   flags, schedule ─▶ Options ─▶ the defaults of an Adapter ─▶ resolve ─▶ TestSpec ─▶ run
 //! ```
 //!
 //! Every way in becomes a [`TestSpec`], and everything after planning reads only that. What differs between kinds
@@ -11,7 +11,6 @@ mod adapter;
 mod draw;
 mod file;
 mod kinds;
-mod layer;
 mod maelstrom;
 mod resolve;
 mod schedule_file;
@@ -25,7 +24,6 @@ use ordeal_history::Budget;
 pub use adapter::{Adapter, Target};
 pub use file::FileAdapter;
 pub use kinds::check_measurable;
-pub use layer::Layer;
 pub use maelstrom::MaelstromAdapter;
 pub use resolve::{Request, resolve};
 pub use schedule_file::ScheduleFile;
@@ -38,7 +36,7 @@ use crate::lab::disk::Disks;
 use crate::lab::sandbox::host;
 use crate::lab::{Choice, NetChoice};
 use crate::plan::entry::kinds_of;
-use crate::plan::{Entry, Fault, KindSet, LeftOut, Options, Overrides, Plan, Settings};
+use crate::plan::{Entry, Fault, KindSet, LeftOut, Options, Plan, Settings};
 use crate::secrets;
 use crate::terminal::progress::Screen;
 
@@ -59,7 +57,7 @@ pub struct TestSpec {
     pub requested: KindSet,
     /// The kinds that its list leaves out by name. They do not even replace another kind, as a role may ask.
     pub excluded: KindSet,
-    /// The settings that are stored only as `set` lines of the schedule.
+    /// The options from which the settings were resolved. Those that [`Settings`] lacks are only here.
     pub options: Options,
     /// Whether the run may exceed its time, to try the fault kinds and roles that it has not reached.
     pub may_extend: bool,
@@ -115,15 +113,15 @@ impl TestSpec {
     /// Creates a test from complete settings and stored faults, with the default checks.
     pub fn new(
         adapter: Arc<dyn Adapter>,
-        layer: Layer,
+        options: Options,
         settings: Settings,
         faults: &[Entry],
         environment: Environment,
     ) -> Result<TestSpec, Failure> {
         Ok(TestSpec {
-            node_bin: node_bin(&layer.overrides)?,
-            node_args: node_args(layer.overrides.node_args)?,
-            ..TestSpec::of_entries(adapter, settings, faults.to_vec(), layer.options, environment)
+            node_bin: node_bin(&options)?,
+            node_args: node_args(options.node_args.clone())?,
+            ..TestSpec::of_entries(adapter, settings, faults.to_vec(), options, environment)
         })
     }
 
@@ -141,11 +139,15 @@ impl TestSpec {
         &self.settings
     }
 
-    /// Returns the overrides that reproduce the settings, with the nodes' executable unless it is our own.
-    pub fn overrides(&self) -> Overrides {
+    /// Returns the options that reproduce the test, with the nodes' executable unless it is our own.
+    pub fn stored_options(&self) -> Options {
         let own = host::ordeal_executable().ok();
-        let node_bin = Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin));
-        Overrides { node_bin, node_args: self.node_args.clone(), ..Overrides::of(self.settings()) }
+        Options {
+            node_bin: Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin)),
+            node_args: self.node_args.clone(),
+            auto_time: self.options.auto_time,
+            ..Options::of(&self.settings).over(self.options.clone())
+        }
     }
 
     /// Returns the file system that the faults and triggers need.
@@ -182,8 +184,8 @@ impl TestSpec {
 }
 
 /// Returns the absolute path of the nodes' executable.
-pub fn node_bin(overrides: &Overrides) -> Result<PathBuf, Failure> {
-    let path = match &overrides.node_bin {
+pub fn node_bin(options: &Options) -> Result<PathBuf, Failure> {
+    let path = match &options.node_bin {
         Some(path) => path.canonicalize().map_err(|error| {
             anyhow::anyhow!("--node-bin {}: {error}\nhint: name an executable file", path.display())
         }),

@@ -9,7 +9,7 @@ use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::kinds::{KindRules, check_measurable};
-use super::{Adapter, Checks, Environment, Layer, ScheduleFile, TestSpec, draw};
+use super::{Adapter, Checks, Environment, ScheduleFile, TestSpec, draw};
 use crate::cluster::roles_of;
 use crate::exit::Cause;
 use crate::failure::Failure;
@@ -24,7 +24,7 @@ use crate::plan::timing::{repeated, rescale};
 use crate::plan::validate::{check_nodes, check_parameters};
 use crate::plan::{
     Entry, Fault, FaultKind, FaultSelection, KindSet, LeftOut, Options, Settings, Start, Strategy, Variation,
-    Verb, WorkloadKind, has_episodes, swarm,
+    Verb, WorkloadName, has_episodes, swarm,
 };
 use crate::run::nemesis::{check_triggers, episodes, make_tolerated};
 use crate::terminal::progress::say;
@@ -36,7 +36,7 @@ const SETUP_DRAWS_MAX: u32 = 16;
 /// A test as it was asked for.
 pub struct Request {
     /// The settings of the command line.
-    pub flags: Layer,
+    pub flags: Options,
     /// The settings and the faults of a schedule.
     pub schedule: Option<ScheduleFile>,
     /// The kinds to draw faults from, if there is no schedule.
@@ -55,101 +55,100 @@ struct Planned {
 
 impl Request {
     /// Returns the flags over the settings of the schedule.
-    pub fn layer(&self) -> Layer {
+    pub fn options(&self) -> Options {
         let mut flags = self.flags.clone();
-        flags.options.select_stalls(self.faults);
-        flags.over(self.schedule.as_ref().map(|file| file.layer.clone()).unwrap_or_default())
+        flags.select_stalls(self.faults);
+        flags.over(self.schedule.as_ref().map(|file| file.options.clone()).unwrap_or_default())
     }
 
     /// Completes the settings and repeats the faults of a schedule. Also returns whether episodes get the default time.
     fn complete(
         &self,
         adapter: &dyn Adapter,
-        mut layer: Layer,
+        mut options: Options,
         written: &mut Option<Vec<Entry>>,
-    ) -> anyhow::Result<(Layer, bool)> {
+    ) -> anyhow::Result<(Options, bool)> {
         if self.checks.stop_at_violation {
-            layer.overrides.workload.get_or_insert(WorkloadKind::Register);
+            options.workload.get_or_insert(WorkloadName::REGISTER);
         }
-        let has_given_rate = layer.overrides.rate.is_some();
-        let mut layer = adapter.complete(layer)?;
+        let has_given_rate = options.rate.is_some();
+        let mut options = adapter.complete(options)?;
         // The run stores the rounds that it executed.
-        if layer.options.repeat.take() == Some(true) {
+        if options.repeat.take() == Some(true) {
             let hint = "--repeat repeats the faults of a schedule\nhint: add --schedule FILE";
             let faults = written.as_mut().context(hint)?;
-            *faults = repeated(faults, layer.settings().time_ms);
+            *faults = repeated(faults, options.settings().time_ms);
         }
         let Checks { require, require_ops, .. } = &self.checks;
         ensure!(
-            require.is_empty() || !layer.options.speed().is_fast(),
+            require.is_empty() || !options.speed().is_fast(),
             "--require cannot be checked at speed {}: timers are faster, but disks and processors are not\n\
              hint: add --speed 1",
-            layer.options.speed()
+            options.speed()
         );
         let is_uniform = match written {
             Some(faults) => !has_episodes(faults),
             // Availability and throughput limits assume quiet time between faults.
             None => self.faults.start == Start::Swarm || !require.is_empty() || require_ops.is_some(),
         };
-        layer.options.strategy.get_or_insert(if is_uniform { Strategy::Uniform } else { Strategy::Aimed });
+        options.strategy.get_or_insert(if is_uniform { Strategy::Uniform } else { Strategy::Aimed });
         let faults = written.as_deref().unwrap_or_default();
         if is_uniform {
-            warn_if_longer(faults, layer.overrides.time);
+            warn_if_longer(faults, options.time);
         }
-        resolve_upgrade(&mut layer.options, faults)?;
+        resolve_upgrade(&mut options, faults)?;
         let families = self.faults.kinds().families();
         let is_calm = families.is_empty();
         // A schedule says what it wants, and older ones want neither.
-        if layer.options.is_aimed() && written.is_none() && adapter.own_network().is_none() {
-            if layer.options.vary.is_empty() {
-                layer.options.vary = Variation::DEFAULT.into();
+        if options.is_aimed() && written.is_none() && adapter.own_network().is_none() {
+            if options.vary.is_empty() {
+                options.vary = Variation::DEFAULT.into();
             }
             // Whoever leaves out power losses is not asking about them.
-            layer.options.audit.get_or_insert(is_calm || families.contains(&FaultKind::Power));
+            options.audit.get_or_insert(is_calm || families.contains(&FaultKind::Power));
         }
         // Limits of availability and throughput say nothing about maintenance.
         let has_limits = !require.is_empty() || require_ops.is_some();
         if written.is_none() && !has_limits && !is_calm {
-            let system = adapter.capabilities(&layer.settings());
-            match draw::generator_of(&layer, Variation::Actions) {
-                Some(mut rng) if layer.options.action_interval.is_none() && layer.options.is_aimed() => {
+            let system = adapter.capabilities(&options.settings());
+            match draw::generator_of(&options, Variation::Actions) {
+                Some(mut rng) if options.action_interval.is_none() && options.is_aimed() => {
                     let mut drawn = draw::action_intervals(&system, &mut rng);
-                    drawn.retain(|action| layer.options.action.iter().all(|given| given.name != action.name));
-                    layer.options.action.extend(drawn);
+                    drawn.retain(|action| options.action.iter().all(|given| given.name != action.name));
+                    options.action.extend(drawn);
                 }
-                _ => layer.draw_action_interval(&system),
+                _ => options.draw_action_interval(&system),
             }
         }
-        let has_default_time =
-            layer.options.runs_episodes() && written.is_none() && layer.overrides.time.is_none();
+        let has_default_time = options.runs_episodes() && written.is_none() && options.time.is_none();
         if has_default_time {
-            layer.overrides.time = episodes::time_for_roles(&adapter.capabilities(&layer.settings()));
+            options.time = episodes::time_for_roles(&adapter.capabilities(&options.settings()));
         }
-        if layer.options.is_aimed() {
-            layer.fill_aimed_defaults();
-            adapter.tune(&mut layer);
+        if options.is_aimed() {
+            options.fill_aimed_defaults();
+            adapter.tune(&mut options);
         }
-        if layer.options.is_aimed() && written.is_none() && !has_limits {
-            draw_load(adapter, &mut layer, has_given_rate);
+        if options.is_aimed() && written.is_none() && !has_limits {
+            draw_load(adapter, &mut options, has_given_rate);
         }
-        Ok((layer, has_default_time))
+        Ok((options, has_default_time))
     }
 
-    /// Returns the layer with a drawn set-up that suits its other settings, or else as it is.
-    fn with_setup(&self, adapter: &dyn Adapter, layer: Layer) -> Layer {
+    /// Returns the options with a drawn set-up that suits them, or else as they are.
+    fn with_setup(&self, adapter: &dyn Adapter, options: Options) -> Options {
         // A schedule and a Rust test have their own, and only one workload can be checked online.
-        if self.schedule.is_some() || layer.options.test.is_some() || self.checks.stop_at_violation {
-            return layer;
+        if self.schedule.is_some() || options.test.is_some() || self.checks.stop_at_violation {
+            return options;
         }
-        let Some(mut rng) = draw::generator_of(&layer, Variation::Setup) else { return layer };
-        let first: KindSet = layer.options.first.iter().filter_map(|name| FaultKind::find(name)).collect();
+        let Some(mut rng) = draw::generator_of(&options, Variation::Setup) else { return options };
+        let first: KindSet = options.first.iter().filter_map(|name| FaultKind::find(name)).collect();
         let mut fallback = None;
         for _ in 0..SETUP_DRAWS_MAX {
-            let mut drawn = layer.clone();
+            let mut drawn = options.clone();
             adapter.draw_setup(&mut drawn, &mut rng);
             // The trial must not print the warnings of `--first`.
             let mut trial = drawn.clone();
-            trial.options.first.clear();
+            trial.first.clear();
             if let Ok((mut completed, _)) = self.complete(adapter, trial, &mut None)
                 && self.plan(adapter, &mut completed, None).is_ok()
             {
@@ -158,7 +157,7 @@ impl Request {
                     &completed.settings(),
                     self.environment.net,
                     self.faults,
-                    &completed.options,
+                    &completed,
                 );
                 if allowed
                     .resolve(self.faults, false)
@@ -169,7 +168,7 @@ impl Request {
                 fallback.get_or_insert(drawn);
             }
         }
-        fallback.unwrap_or(layer)
+        fallback.unwrap_or(options)
     }
 
     /// Returns the families that a draw of fault kinds must keep, because a flag names them or needs them.
@@ -189,13 +188,12 @@ impl Request {
     fn plan(
         &self,
         adapter: &dyn Adapter,
-        layer: &mut Layer,
+        options: &mut Options,
         written: Option<Vec<Entry>>,
     ) -> anyhow::Result<Planned> {
-        let mut settings = layer.settings();
+        let mut settings = options.settings();
         settings.check()?;
-        let kinds_rng = draw::generator_of(layer, Variation::Faults);
-        let options = &mut layer.options;
+        let kinds_rng = draw::generator_of(options, Variation::Faults);
         let net = self.environment.net;
 
         // 1. Find the kinds that are wanted and available.
@@ -222,7 +220,7 @@ impl Request {
             let required = self.required_families(options);
             available.kinds = draw::fault_kinds(usable, &required, settings.seed, &mut rng);
             if !available.kinds.families().contains(&FaultKind::Power) {
-                options.audit = self.flags.options.audit;
+                options.audit = self.flags.audit;
             }
         }
         settings.faults = available.kinds.families();
@@ -253,14 +251,14 @@ impl Request {
         // 3. Complete the settings that only episodes have. As a file's default, `auto` applies only to them.
         options.auto_time &= has_episodes(&entries);
         ensure!(
-            options.auto_time || !self.flags.options.auto_time,
+            options.auto_time || !self.flags.auto_time,
             "--time auto needs episodes, and no --upgrade-from\nhint: give a duration, such as --time 2m"
         );
         if options.auto_time {
             settings.time_ms = 1_000 * Options::AUTO_TIME_MAX.as_secs();
         }
         let of_episodes = FaultSelection::exactly(rules.allowed.within(&settings.faults));
-        options.set_episode_faults(has_episodes(&entries).then_some(of_episodes));
+        options.episode_faults = if has_episodes(&entries) { Some(of_episodes) } else { None };
 
         // 4. Check the whole.
         let kinds = options.kinds_of_entries(&settings, &entries);
@@ -337,7 +335,7 @@ impl Request {
         let Environment { net, pcap, .. } = &self.environment;
         let is_online = self.checks.stop_at_violation;
         ensure!(
-            self.flags.options.nemesis.is_empty()
+            self.flags.nemesis.is_empty()
                 || (self.schedule.is_none() && (options.has_uniform_nemesis() || has_episodes(faults))),
             "--nemesis chooses episodes\nhint: use --strategy aimed, and no --schedule"
         );
@@ -360,25 +358,29 @@ impl Request {
             "--pcap: the proxy backend cannot capture packets\nhint: leave out either --pcap or --net proxy"
         );
         ensure!(
-            !is_online || settings.workload == WorkloadKind::Register,
+            !is_online || settings.workload == WorkloadName::REGISTER,
             "--stop-at-violation: workload {} cannot be checked online\nhint: use --workload register",
-            options.workload_name(settings)
+            settings.workload.to_string()
         );
         Ok(())
     }
 }
 
-/// Resolves a request. `layer` is [`Request::layer`], with a seed and the parameters that the adapter has drawn.
-pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) -> Result<TestSpec, Failure> {
+/// Resolves a request. `options` is [`Request::options`], with a seed and the parameters that the adapter has drawn.
+pub fn resolve(
+    request: Request,
+    adapter: Arc<dyn Adapter>,
+    mut options: Options,
+) -> Result<TestSpec, Failure> {
     let usage = Failure::of(Cause::Usage);
-    let time = request.flags.overrides.time;
+    let time = request.flags.time;
     let mut late_faults = Vec::new();
     let mut written = None;
     if let Some(schedule) = &request.schedule {
-        let mut faults = schedule.faults(&adapter.capabilities(&layer.settings()))?;
-        if let Some((from, to)) = schedule.layer.options.speed.zip(request.flags.options.speed) {
+        let mut faults = schedule.faults(&adapter.capabilities(&options.settings()))?;
+        if let Some((from, to)) = schedule.options.speed.zip(request.flags.speed) {
             // `--time` is already meant for the new speed.
-            let stored_time = if time.is_none() { layer.overrides.time.as_mut() } else { None };
+            let stored_time = if time.is_none() { options.time.as_mut() } else { None };
             rescale(&mut faults, stored_time, from, to);
         }
         if let Some(time) = time {
@@ -386,15 +388,18 @@ pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) ->
         }
         written = Some(faults);
     }
-    let layer = request.with_setup(&*adapter, layer);
-    let (mut layer, has_default_time) = request.complete(&*adapter, layer, &mut written).map_err(&usage)?;
+    let options = request.with_setup(&*adapter, options);
+    let (mut options, has_default_time) =
+        request.complete(&*adapter, options, &mut written).map_err(&usage)?;
     if let Some(schedule) = &request.schedule {
         // Which faults a role takes depends on the workload, which is known only now.
-        schedule.parse(&adapter.capabilities(&layer.settings()))?;
+        schedule.parse(&adapter.capabilities(&options.settings()))?;
     }
     let Planned { settings, entries, requested, left_out } =
-        request.plan(&*adapter, &mut layer, written).map_err(usage)?;
-    let spec = TestSpec::of_entries(adapter, settings, entries, layer.options, request.environment);
+        request.plan(&*adapter, &mut options, written).map_err(usage)?;
+    let node_bin = super::node_bin(&options)?;
+    let node_args = super::node_args(options.node_args.clone())?;
+    let spec = TestSpec::of_entries(adapter, settings, entries, options, request.environment);
     // An upgrade divides the time into its phases.
     let may_extend = has_default_time && !spec.options.auto_time && spec.options.upgrade_from.is_none();
     Ok(TestSpec {
@@ -402,8 +407,8 @@ pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) ->
         late_faults,
         requested: requested.union(spec.requested),
         excluded: request.faults.excluded.union(spec.excluded),
-        node_bin: super::node_bin(&layer.overrides)?,
-        node_args: super::node_args(layer.overrides.node_args)?,
+        node_bin,
+        node_args,
         left_out,
         may_extend,
         checks: request.checks,
@@ -412,20 +417,20 @@ pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) ->
 }
 
 /// Draws the rate and then the mix, whose amount of data depends on it.
-fn draw_load(adapter: &dyn Adapter, layer: &mut Layer, has_given_rate: bool) {
+fn draw_load(adapter: &dyn Adapter, options: &mut Options, has_given_rate: bool) {
     if adapter.own_network().is_some() {
         return;
     }
-    let system = adapter.capabilities(&layer.settings());
-    if !has_given_rate && let Some(mut rng) = draw::generator_of(layer, Variation::Rate) {
-        let may_rise =
-            !system.runs_commands && layer.workload_name() != crate::system::external::jobs::WORKLOAD;
-        layer.overrides.rate = Some(draw::rate(layer.settings().rate, may_rise, &mut rng));
+    let system = adapter.capabilities(&options.settings());
+    if !has_given_rate && let Some(mut rng) = draw::generator_of(options, Variation::Rate) {
+        let may_rise = !system.runs_commands
+            && options.settings().workload.as_str() != crate::system::external::jobs::WORKLOAD;
+        options.rate = Some(draw::rate(options.settings().rate, may_rise, &mut rng));
     }
-    if layer.options.mix.is_none()
-        && let Some(mut rng) = draw::generator_of(layer, Variation::Workload)
+    if options.mix.is_none()
+        && let Some(mut rng) = draw::generator_of(options, Variation::Workload)
     {
-        layer.options.mix = Some(draw::mix(layer, &system, &mut rng));
+        options.mix = Some(draw::mix(options, &system, &mut rng));
     }
 }
 

@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
 
-use super::Layer;
 use crate::exit::Cause;
 use crate::failure::Failure;
-use crate::plan::script::ParsedSchedule;
+use crate::plan::Options;
+use crate::plan::Schedule;
 use crate::plan::{Entry, NodeNames, shadowed_names};
 use crate::system::Capabilities;
 use crate::terminal::progress::say;
 
 /// A schedule whose settings have been parsed.
 pub struct ScheduleFile {
-    pub(super) layer: Layer,
+    pub(super) options: Options,
     path: PathBuf,
     text: String,
 }
@@ -34,18 +34,18 @@ impl ScheduleFile {
             ));
         }
         let text = std::fs::read_to_string(path).map_err(read_error)?;
-        let ParsedSchedule { mut overrides, mut options, .. } =
-            ParsedSchedule::read(&text, None).map_err(|error| invalid(path, &error.to_string()))?;
+        let Schedule { mut options, .. } =
+            Schedule::read(&text, None).map_err(|error| invalid(path, &error.to_string()))?;
         // A file that is not in the working directory may be beside the schedule, as in an export.
         let next_to_schedule =
             |name: &Path| Some(path.with_file_name(name)).filter(|it| !name.exists() && it.exists());
-        overrides.node_bin = overrides.node_bin.map(|name| next_to_schedule(&name).unwrap_or(name));
+        options.node_bin = options.node_bin.map(|name| next_to_schedule(&name).unwrap_or(name));
         if let Some(name) = options.system.as_mut().filter(|name| name.contains(['/', '.']))
             && let Some(found) = next_to_schedule(Path::new(name))
         {
             *name = found.display().to_string();
         }
-        Ok(ScheduleFile { layer: Layer { overrides, options }, path: path.to_owned(), text })
+        Ok(ScheduleFile { options, path: path.to_owned(), text })
     }
 
     /// Parses the faults.
@@ -69,7 +69,7 @@ impl ScheduleFile {
 
     /// Like [`ScheduleFile::faults`], without warnings.
     pub(super) fn parse(&self, system: &Capabilities) -> Result<Vec<Entry>, Failure> {
-        match ParsedSchedule::read(&self.text, Some(system)) {
+        match Schedule::read(&self.text, Some(system)) {
             Ok(parsed) => Ok(parsed.entries),
             Err(error) => Err(invalid(&self.path, &error.to_string())),
         }

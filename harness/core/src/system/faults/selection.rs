@@ -94,6 +94,15 @@ impl FaultSelection {
         Ok(FaultSelection { start: start.unwrap_or(implied_start), named, excluded })
     }
 
+    /// Leaves out a base kind, but not the kinds that it includes.
+    pub fn leave_out_only(&mut self, base: FaultKind) {
+        self.named = self.named.union(self.kinds().within(&[base]));
+        self.named.remove(base);
+        if self.start != Start::Nothing {
+            self.excluded.insert(base);
+        }
+    }
+
     /// Returns the kinds that the list permits, if `all` stands for the given ones. A base kind permits its whole family.
     pub fn permitted(self, all: KindSet) -> KindSet {
         let mut kinds = self.named;

@@ -15,7 +15,7 @@ pub use driver::MaelstromClients;
 use super::builtin::{Builtin, ConsistencyOptions};
 use super::{Generator, Setup};
 use crate::op::Op;
-use crate::plan::WorkloadKind;
+use crate::plan::WorkloadName;
 use crate::plan::maelstrom::Parameters;
 
 pub(super) const WORKLOADS: &[Builtin] = &[
@@ -83,14 +83,14 @@ pub(super) const WORKLOADS: &[Builtin] = &[
 ];
 
 /// Returns the neighbours of each node, if the workload tells nodes about them.
-pub fn topology(workload: WorkloadKind, parameters: &Parameters, names: &[&str]) -> Option<Value> {
+pub fn topology(workload: &WorkloadName, parameters: &Parameters, names: &[&str]) -> Option<Value> {
     let neighbours = |node: usize| {
         Value::from_iter(
             parameters.topology.neighbours(node, names.len()).into_iter().map(|other| names[other]),
         )
     };
     let map = || names.iter().enumerate().map(|(node, name)| (*name, neighbours(node))).collect();
-    (workload == WorkloadKind::Broadcast).then(map)
+    (*workload == WorkloadName::BROADCAST).then(map)
 }
 
 /// Returns the fields of an operation's request besides its type, and the one field of its reply.

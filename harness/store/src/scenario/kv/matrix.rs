@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::exit::Cause;
 use crate::lab::Lab;
-use crate::plan::{ReadLevel, Settings, WorkloadKind};
+use crate::plan::{ReadLevel, Settings, WorkloadName};
 use crate::scenario::context::{ELECTION, Testbed};
 use crate::scenario::{LOG_BYTES_MAX, SHORT_LOGS, Step};
 use crate::workload::{KeyPool, Workers, WorkersConfig, final_reads};
@@ -167,8 +167,9 @@ fn generic(testbed: &mut Testbed<'_>, row: Row) -> Step {
         testbed.unreliable_for_all(true)?;
     }
     let settings = settings(testbed, row);
+    let kind = settings.workload.key_kind().expect("the rows have key-value workloads");
     let config = WorkersConfig {
-        keys: Arc::new(KeyPool::new(row.clients, settings.keys, settings.workload)),
+        keys: Arc::new(KeyPool::new(row.clients, settings.keys, kind)),
         settings,
         members: testbed.lab.members(),
         read_level: ordeal_client::wire::ReadLevel::Linearizable,
@@ -202,7 +203,7 @@ fn settings(testbed: &Testbed<'_>, row: Row) -> Settings {
         nodes: u32::try_from(testbed.nodes().len()).expect("a small count"),
         clients: row.clients,
         time_ms: 0,
-        workload: if row.random_keys { WorkloadKind::Cas } else { WorkloadKind::Append },
+        workload: if row.random_keys { WorkloadName::CAS } else { WorkloadName::APPEND },
         faults: Vec::new(),
         rate: RATE,
         keys: row.clients,

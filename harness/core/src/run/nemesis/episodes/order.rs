@@ -386,7 +386,7 @@ fn append(plan: &mut Vec<Entry>, names: &[&str], rng: &mut Pcg64Mcg) {
 mod tests {
     use super::*;
     use crate::node_id::NodeId;
-    use crate::plan::{Entry, Overrides, Script};
+    use crate::plan::{Entry, Schedule};
 
     fn draw(
         settings: &Settings,
@@ -410,13 +410,13 @@ mod tests {
     #[test]
     fn every_fault_kind_alone_has_a_plan_that_survives_printing() {
         for kind in FaultKind::families() {
-            let settings = Overrides::default().settings(1, vec![kind]);
-            let script = Script {
-                faults: draw(&settings, &Options::default(), &Capabilities::default(), true),
-                ..Script::default()
+            let settings = Options::default().settings_for(1, vec![kind]);
+            let script = Schedule {
+                entries: draw(&settings, &Options::default(), &Capabilities::default(), true),
+                ..Schedule::default()
             };
-            assert!(!script.faults.is_empty(), "{kind}");
-            validate(&script.faults, &settings, &Capabilities::default()).unwrap();
+            assert!(!script.entries.is_empty(), "{kind}");
+            validate(&script.entries, &settings, &Capabilities::default()).unwrap();
             assert_eq!(script.to_string().parse(), Ok(script));
         }
     }
@@ -426,7 +426,8 @@ mod tests {
         let (options, mut firsts) =
             (Options { first: vec!["swap-quorum".to_owned()], ..Options::default() }, Vec::new());
         for seed in 0..50 {
-            let mut settings = Overrides::default().settings(seed, FaultKind::families().collect::<Vec<_>>());
+            let mut settings =
+                Options::default().settings_for(seed, FaultKind::families().collect::<Vec<_>>());
             settings.seed = seed;
             let names = Vec::from_iter(
                 draw(&settings, &options, &Capabilities::default(), false)
@@ -450,7 +451,7 @@ mod tests {
     #[test]
     fn a_focused_plan_has_a_redundant_episode_only_on_request() {
         let has_one = |seed, options: &Options| {
-            let settings = Overrides::default().settings(seed, FaultKind::families().collect::<Vec<_>>());
+            let settings = Options::default().settings_for(seed, FaultKind::families().collect::<Vec<_>>());
             let plan = draw(&settings, options, &Capabilities::default(), false);
             plan.iter().any(|entry| NOT_DRAWN.contains(&entry.episode().unwrap().name.as_str()))
         };
@@ -475,7 +476,7 @@ mod tests {
         let capabilities = Capabilities { roles, fails_over: false, ..Capabilities::default() };
         let faults = vec![FaultKind::Kill, FaultKind::Pause, FaultKind::Partition, FaultKind::Packets];
         for seed in 0..20 {
-            let settings = Settings { nodes: 3, ..Overrides::default().settings(seed, faults.clone()) };
+            let settings = Settings { nodes: 3, ..Options::default().settings_for(seed, faults.clone()) };
             let kinds = |options: &Options| {
                 let plan = draw(&settings, options, &capabilities, true);
                 Vec::from_iter(plan.iter().map(|it| cell_kind(find(&it.episode().unwrap().name).unwrap())))
@@ -496,7 +497,7 @@ mod tests {
             Options { vary: vec![Variation::All], first: vec!["figure-8".to_owned()], ..Options::default() };
         let mut sets = std::collections::BTreeSet::new();
         for seed in 0..20 {
-            let settings = Overrides::default().settings(seed, FaultKind::families().collect::<Vec<_>>());
+            let settings = Options::default().settings_for(seed, FaultKind::families().collect::<Vec<_>>());
             let plan = draw(&settings, &options, &Capabilities::default(), false);
             let names = Vec::from_iter(plan.iter().map(|planned| planned.episode().unwrap().name.clone()));
             assert!(MEASURING.contains(&&*names[0]) && names[1] == "figure-8", "{names:?}");
@@ -521,10 +522,10 @@ mod tests {
             ("episode restart-all steps kill n1", "only walk"),
             ("episode restart-all\n1 kill n1 for 1", "kill n1"),
         ] {
-            let faults = text.parse::<Script>().unwrap().faults;
+            let faults = text.parse::<Schedule>().unwrap().entries;
             let error = validate(
                 &faults,
-                &Overrides::default().settings(1, vec![FaultKind::Kill]),
+                &Options::default().settings_for(1, vec![FaultKind::Kill]),
                 &Capabilities::default(),
             )
             .unwrap_err();

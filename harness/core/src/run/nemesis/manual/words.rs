@@ -1,7 +1,7 @@
 //! Parses the words of a command that gives a fault by hand.
 
-use crate::plan::script::read_entry;
-use crate::plan::{Fault, Item, NodeNames, ScriptError, Victims, Words};
+use crate::plan::schedule::read_entry;
+use crate::plan::{Fault, Item, NodeNames, ScheduleError, Victims, Words};
 use crate::system::Capabilities;
 
 pub(super) const RUN_HINT: &str = "write it into a file, for `ordeal run --schedule`";
@@ -28,7 +28,7 @@ pub(super) fn read_fault(line: &str, system: &Capabilities) -> anyhow::Result<Ma
     // A syntax error is that of the user's own words, so that it does not quote the added ones.
     if !is_timed {
         let completed = read_entry(1, &format!("{line} for 0"), system);
-        if !completed.as_ref().is_err_and(ScriptError::is_of_syntax) {
+        if !completed.as_ref().is_err_and(ScheduleError::is_of_syntax) {
             parsed = completed;
         }
     }

@@ -8,7 +8,7 @@ use crate::artifacts::{Event, read_events, spans};
 use crate::cluster::Evidence;
 use crate::lab::Link;
 use crate::lab::disk::DiskFault;
-use crate::plan::{Fault, FaultKind, ReadLevel, Script, Settings, WorkloadKind, draw};
+use crate::plan::{Fault, FaultKind, ReadLevel, Schedule, Settings, WorkloadName, draw};
 use crate::run::nemesis::injector::{NO_LINK, SAME_KIND_ACTIVE};
 use crate::system::{Moving, NodeView};
 
@@ -159,7 +159,7 @@ pub(in crate::run) fn plan_of(seed: u64, nodes: u32, faults: Vec<FaultKind>) -> 
         nodes,
         clients: 4,
         time_ms: 30_000,
-        workload: WorkloadKind::Register,
+        workload: WorkloadName::REGISTER,
         faults,
         rate: 10,
         keys: 2,
@@ -183,7 +183,7 @@ fn run(plan: &Plan, target: &FakeTarget, stop: &Latch) -> Executed {
     let log = EventLog::create(&path).unwrap();
     let long_ago =
         Instant::now().checked_sub(Duration::from_secs(60)).expect("the machine has been up for a minute");
-    let result = Schedule::new(plan, target, &log, &|| 7, &ActiveFaults::default()).run(long_ago, stop);
+    let result = TimedFaults::new(plan, target, &log, &|| 7, &ActiveFaults::default()).run(long_ago, stop);
     Executed { result, events: read_events(&path).unwrap() }
 }
 
@@ -252,8 +252,8 @@ fn a_down_victim_is_replaced_and_too_few_victims_miss_the_fault() {
 
 /// Runs a schedule on five nodes and a spare. Returns the events and the reasons for missed faults.
 fn run_written(text: &str, target: &FakeTarget) -> (Vec<Event>, Vec<String>) {
-    let script: Script = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
-    let executed = run(&Plan { entries: script.faults, ..plan(1, 5) }, target, &Latch::new());
+    let script: Schedule = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
+    let executed = run(&Plan { entries: script.entries, ..plan(1, 5) }, target, &Latch::new());
     executed.result.unwrap_or_else(|error| panic!("{text}: {error}"));
     assert!(target.is_healed(), "{text}");
     let reason = |event: &Event| match event {

@@ -1,11 +1,16 @@
 //! Parses and prints schedule files. docs/schedules.md has the syntax.
 
 use std::fmt;
+use std::path::Path;
 use std::str::FromStr;
+
+use anyhow::Context;
 
 use super::lexer::unquoted;
 use super::names::check_allowed;
-use super::{Entry, NodeNames, Options, Overrides, SyntaxError, Words};
+use super::options::read_bool;
+use super::{Entry, NodeNames, Options, SyntaxError, Words};
+use super::{FaultKind, FaultSelection};
 use crate::secrets;
 use crate::system::Capabilities;
 use crate::text::one_line;
@@ -16,17 +21,17 @@ const FAULT_HINT: &str = "a fault is like `1.5 kill leader for 2.0`; `ordeal run
 
 /// A schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Script {
+pub struct Schedule {
     /// The values of the `set` lines.
-    pub asked: Overrides,
-    /// The faults, by ascending time.
-    pub faults: Vec<Entry>,
+    pub options: Options,
+    /// The timed faults or the episodes, by ascending time.
+    pub entries: Vec<Entry>,
 }
 
 /// An invalid line of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}\nhint: {hint}")]
-pub struct ScriptError {
+pub struct ScheduleError {
     /// The line number, from 1.
     line: usize,
     message: String,
@@ -35,17 +40,17 @@ pub struct ScriptError {
     hint: String,
 }
 
-impl ScriptError {
-    fn new(line: usize, message: &str, hint: &str) -> ScriptError {
+impl ScheduleError {
+    fn new(line: usize, message: &str, hint: &str) -> ScheduleError {
         // The message quotes the file, which must not control the terminal.
         let message = message.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}");
-        ScriptError { line, message, reason: None, hint: hint.to_owned() }
+        ScheduleError { line, message, reason: None, hint: hint.to_owned() }
     }
 
-    fn of_syntax(line: usize, error: &SyntaxError, hint: &str) -> ScriptError {
-        ScriptError {
+    fn of_syntax(line: usize, error: &SyntaxError, hint: &str) -> ScheduleError {
+        ScheduleError {
             reason: Some(one_line(&error.reason())),
-            ..ScriptError::new(line, &error.to_string(), hint)
+            ..ScheduleError::new(line, &error.to_string(), hint)
         }
     }
 
@@ -60,55 +65,42 @@ impl ScriptError {
     }
 }
 
-impl FromStr for Script {
-    type Err = ScriptError;
+impl FromStr for Schedule {
+    type Err = ScheduleError;
 
-    fn from_str(text: &str) -> Result<Script, ScriptError> {
-        Script::with_options(text).map(|(script, _)| script)
+    fn from_str(text: &str) -> Result<Schedule, ScheduleError> {
+        Schedule::read(text, Some(&Capabilities::default()))
     }
 }
 
-impl Script {
-    /// Parses a schedule, including the `set` lines that are [`Options`].
-    ///
-    /// # Errors
-    /// The first invalid line.
-    pub fn with_options(text: &str) -> Result<(Script, Options), ScriptError> {
-        let parsed = ParsedSchedule::read(text, Some(&Capabilities::default()))?;
-        Ok((Script { asked: parsed.overrides, faults: parsed.entries }, parsed.options))
-    }
-}
-
-impl fmt::Display for Script {
+impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.asked)?;
-        for planned in &self.faults {
-            writeln!(f, "{planned}")?;
+        write!(f, "{}", self.options)?;
+        for entry in &self.entries {
+            writeln!(f, "{entry}")?;
         }
         Ok(())
     }
 }
 
-/// The contents of a schedule file.
-#[derive(Default)]
-pub struct ParsedSchedule {
-    pub overrides: Overrides,
-    pub options: Options,
-    /// By ascending time.
-    pub entries: Vec<Entry>,
-}
+impl Schedule {
+    /// Reads a schedule that Ordeal has stored.
+    pub fn load(path: &Path) -> anyhow::Result<Schedule> {
+        let read = || anyhow::Ok(std::fs::read_to_string(path)?.parse()?);
+        read().with_context(|| path.display().to_string())
+    }
 
-impl ParsedSchedule {
     /// Parses a schedule whose faults may use the names of a system. Without a system it parses only the `set` lines,
     /// which say what the system is.
-    pub fn read(text: &str, system: Option<&Capabilities>) -> Result<ParsedSchedule, ScriptError> {
-        let mut parsed = ParsedSchedule::default();
+    pub fn read(text: &str, system: Option<&Capabilities>) -> Result<Schedule, ScheduleError> {
+        let mut parsed = Schedule::default();
+        let mut has_only_stops = false;
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         for (number, line) in (1..).zip(text.lines()) {
             let mut words = Words::of(line);
             if words.take("set") {
-                if let Err(message) = parsed.read_setting(line, &mut words) {
-                    return Err(ScriptError::new(number, &message, SET_HINT));
+                if let Err(message) = parsed.read_setting(line, &mut words, &mut has_only_stops) {
+                    return Err(ScheduleError::new(number, &message, SET_HINT));
                 }
             } else if words.peek().is_some()
                 && let Some(system) = system
@@ -116,24 +108,35 @@ impl ParsedSchedule {
                 parsed.entries.push(read_entry(number, &secrets::restore(line), system)?);
             }
         }
+        // Some stored schedules leave out kills like this, and keep the kinds that `kill` includes.
+        if has_only_stops {
+            let selection = parsed.options.episode_faults.get_or_insert(FaultSelection::ALL);
+            selection.leave_out_only(FaultKind::Kill);
+        }
         parsed.entries.sort_by_key(|entry| entry.at_ms);
         Ok(parsed)
     }
 
     /// Parses the words after `set`. A later line wins over an earlier one.
-    fn read_setting(&mut self, line: &str, words: &mut Words<'_>) -> Result<(), String> {
+    fn read_setting(
+        &mut self,
+        line: &str,
+        words: &mut Words<'_>,
+        has_only_stops: &mut bool,
+    ) -> Result<(), String> {
         let name = words.next("the name of a flag").map_err(|error| error.to_string())?;
         let Some(value) = value_of(line, name) else { return Err(words.error("its value").to_string()) };
-        match Options::read(name, &value) {
-            Some(options) => self.options = options?.or(self.options.clone()),
-            None => self.overrides = Overrides::read(name, &value)?.or(self.overrides.clone()),
+        if name == "only-stops" {
+            *has_only_stops = read_bool(name, &value)?;
+        } else {
+            self.options = Options::read(name, &value)?.over(self.options.clone());
         }
         Ok(())
     }
 }
 
 /// Parses the line with this number, which is no setting.
-pub fn read_entry(number: usize, line: &str, system: &Capabilities) -> Result<Entry, ScriptError> {
+pub fn read_entry(number: usize, line: &str, system: &Capabilities) -> Result<Entry, ScheduleError> {
     // A name never changes the meaning of a line that is valid without names.
     let error = match Entry::read(&mut Words::of(line)) {
         Ok(entry) => return Ok(entry),
@@ -141,19 +144,19 @@ pub fn read_entry(number: usize, line: &str, system: &Capabilities) -> Result<En
     };
     let names = NodeNames::of(system);
     if names.is_empty() {
-        return Err(ScriptError::of_syntax(number, &error, FAULT_HINT));
+        return Err(ScheduleError::of_syntax(number, &error, FAULT_HINT));
     }
     let entry = match Entry::read_named(line, &names) {
         Ok(entry) => entry,
         Err(error) => {
             let hint = format!("a fault is like `1.5 kill NAME for 2.0`; the names are {}", names.listing());
-            return Err(ScriptError::of_syntax(number, &error, &hint));
+            return Err(ScheduleError::of_syntax(number, &error, &hint));
         }
     };
     if let Some(fault) = entry.fault()
         && let Err(message) = check_allowed(fault, &names, &system.roles)
     {
-        return Err(ScriptError::new(number, &message, "see `faults` and `volumes` of its role"));
+        return Err(ScheduleError::new(number, &message, "see `faults` and `volumes` of its role"));
     }
     Ok(entry)
 }
