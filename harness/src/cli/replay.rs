@@ -198,7 +198,7 @@ fn replay(args: &ReplayArgs) -> CommandResult {
 pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir, Replay), Failure> {
     let run = store.find(name).map_err(input_error)?;
     let choice = if run.is_routed() { Ok(router::choice()) } else { lab::choose(net) };
-    let choice = choice.map_err(set_up_error)?;
+    choice.map_err(set_up_error)?;
     let replay = Replay::of(&run).map_err(input_error)?;
     Ok((run, replay))
 }

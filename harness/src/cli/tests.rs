@@ -414,7 +414,6 @@ fn a_replay_that_missed_faults_is_inconclusive() {
     run.write_summary(&failed).unwrap();
     run.write_schedule(&Schedule { options: Options::of(&plan().settings), entries: plan().entries }, "")
         .unwrap();
-    let choice = Choice { kind: LabKind::Proxy, why: String::new(), pids: false, impairment_obstacle: None };
     let original = Replay::of(&run).unwrap();
     let mut other = Summary { exit: 0, findings: vec![], ..failed.clone() };
     assert!(!original.is_inconclusive(&other), "it had its faults, and did not fail");

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use crate::artifacts::named_incident;
 use crate::plan::Schedule;
 use anyhow::Context;
 use ordeal_harness_core::internal::diagnosis::data_rows;
@@ -205,7 +206,7 @@ fn incidents(export: &RunExport<'_>, diagnosis: Option<&Diagnosis>) -> Vec<Strin
     let note = (omitted > 0).then(|| format!("({omitted} earlier events are in logs.txt)"));
     let none = all.is_empty().then(|| "none".to_owned());
     let names = export.run.names();
-    let lines = all[omitted..].iter().map(|incident| names.incident(incident).line().to_string());
+    let lines = all[omitted..].iter().map(|incident| named_incident(&names, incident).line().to_string());
     note.into_iter().chain(none).chain(lines).collect()
 }
 

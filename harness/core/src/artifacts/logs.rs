@@ -12,6 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::artifacts::named_incident;
 use ordeal_history::display::{moment, printable};
 use serde::{Deserialize, Serialize};
 
@@ -148,7 +149,7 @@ impl RunDir {
         added: Vec<LogLine>,
         names: &NodeNames,
     ) -> impl Iterator<Item = LogLine> + use<> {
-        let incidents = self.incidents().into_iter().map(|incident| names.incident(&incident).line());
+        let incidents = self.incidents().into_iter().map(|incident| named_incident(&names, &incident).line());
         let mut own = Vec::from_iter(incidents.chain(added));
         own.sort_by_key(|line| line.at_ns);
         let nodes = self.logged_nodes().into_iter().map(|node| {
@@ -175,7 +176,7 @@ impl LogFollower {
         // Episodes are recorded only at the end of the run, when their lines would be out of place.
         let incidents = self.dir.incidents().into_iter().filter(|it| it.kind != IncidentKind::Episode);
         let new = incidents.filter(|it| self.incidents.insert((it.at_ns, it.text.clone())));
-        let mut lines = Vec::from_iter(new.map(|incident| self.names.incident(&incident).line()));
+        let mut lines = Vec::from_iter(new.map(|incident| named_incident(&self.names, &incident).line()));
         for node in self.dir.logged_nodes() {
             let cursor = self.cursors.entry(node.clone()).or_default();
             let current = fs::metadata(self.dir.nodes().join(&node).join("log")).ok();

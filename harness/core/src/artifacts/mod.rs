@@ -49,6 +49,8 @@ pub use incidents::{Incident, IncidentKind};
 pub use logs::LogLine;
 pub use maelstrom::{Net, OkFraction, Results, SetResults};
 pub use measure::{FrameCounts, KindCount, Measure, WireCounts};
+pub use names::{named_diagnosis, named_events, named_incident, named_log_line, named_problem};
+pub use problems::{anomaly_problem, further_anomaly_problem};
 pub use reproduction::Reproduction;
 pub use require::{REQUIREMENT_SYNTAX, Requirement, RequirementError};
 pub use result::RunOutcome;

@@ -40,7 +40,7 @@ impl RunResult {
         let own = self.workload.as_ref().and_then(|record| record.result.as_ref()?.own.as_ref());
         let reason = own.map(|own| own.reason().to_owned());
         let of_history = |text: &str| match &reason {
-            Some(reason) => names.around_reason(text, reason, &faults),
+            Some(reason) => around_reason(&names, text, reason, &faults),
             None => names.in_own_text(text),
         };
         let first = self.problems.first().cloned();
@@ -48,7 +48,7 @@ impl RunResult {
             if let ProblemKind::Anomaly | ProblemKind::Command = problem.kind {
                 (problem.message, problem.text) = (of_history(&problem.message), of_history(&problem.text));
             } else {
-                *problem = names.problem(problem);
+                *problem = named_problem(&names, problem);
             }
         }
         let summary = &mut self.summary;
@@ -84,99 +84,97 @@ impl RunResult {
         }
         if let Some(diagnosis) = &mut self.diagnosis {
             let sentence = of_history(&diagnosis.sentence);
-            *diagnosis = Diagnosis { sentence, ..names.diagnosis(diagnosis) };
+            *diagnosis = Diagnosis { sentence, ..named_diagnosis(&names, diagnosis) };
         }
         self
     }
 }
 
-impl NodeNames {
-    /// Returns a problem for printing. Its signature stays the same.
-    pub fn problem(&self, problem: &Problem) -> Problem {
-        let named = |text: &str| match problem.kind {
-            // These have the user's own words.
-            ProblemKind::Assertion | ProblemKind::Command | ProblemKind::FailedCheck | ProblemKind::Other => {
-                text.to_owned()
+/// Returns a problem for printing. Its signature stays the same.
+pub fn named_problem(names: &NodeNames, problem: &Problem) -> Problem {
+    let named = |text: &str| match problem.kind {
+        // These have the user's own words.
+        ProblemKind::Assertion | ProblemKind::Command | ProblemKind::FailedCheck | ProblemKind::Other => {
+            text.to_owned()
+        }
+        // The cause of a crash may be a log line.
+        ProblemKind::Crash => before_colon(names, text),
+        _ => names.in_own_text(text),
+    };
+    Problem { message: named(&problem.message), text: named(&problem.text), ..problem.clone() }
+}
+
+/// Returns a diagnosis for printing.
+pub fn named_diagnosis(names: &NodeNames, diagnosis: &Diagnosis) -> Diagnosis {
+    let mut named = diagnosis.clone();
+    for observation in &mut named.observations {
+        observation.text = before_colon(names, &observation.text);
+    }
+    named.incidents = diagnosis.incidents.iter().map(|incident| named_incident(names, incident)).collect();
+    for stall in &mut named.stalls {
+        stall.node = names.in_own_text(&stall.node);
+    }
+    for rare in &mut named.rare_lines {
+        rare.line = named_log_line(names, rare.line.clone());
+        rare.first_after = rare.first_after.as_deref().map(|fault| names.in_own_text(fault));
+    }
+    named
+}
+
+/// Returns an incident for printing.
+pub fn named_incident(names: &NodeNames, incident: &Incident) -> Incident {
+    let text = match incident.kind {
+        IncidentKind::Failure if incident.has_user_text() => before_colon(names, &incident.text),
+        _ => names.in_own_text(&incident.text),
+    };
+    Incident { text, ..incident.clone() }
+}
+
+/// Returns a line with the name of its node. Its text is kept.
+pub fn named_log_line(names: &NodeNames, line: LogLine) -> LogLine {
+    if names.is_empty() {
+        return line;
+    }
+    LogLine { node: line.node.as_deref().map(|node| names.label_of(node).into()), ..line }
+}
+
+/// Returns the events for printing.
+pub fn named_events(names: &NodeNames, events: &[Event]) -> Vec<Event> {
+    let mut named = events.to_vec();
+    for event in &mut named {
+        let texts = match event {
+            Event::FaultBegan { name, evidence, .. } => {
+                evidence.iter_mut().map(|evidence| &mut evidence.proof).chain([name]).collect()
             }
-            // The cause of a crash may be a log line.
-            ProblemKind::Crash => self.before_colon(text),
-            _ => self.in_own_text(text),
+            Event::FaultMissed { name, reason, .. } => vec![name, reason],
+            Event::NotVerified { action, reason, .. } => vec![action, reason],
+            _ => Vec::new(),
         };
-        Problem { message: named(&problem.message), text: named(&problem.text), ..problem.clone() }
-    }
-
-    /// Returns a diagnosis for printing.
-    pub fn diagnosis(&self, diagnosis: &Diagnosis) -> Diagnosis {
-        let mut named = diagnosis.clone();
-        for observation in &mut named.observations {
-            observation.text = self.before_colon(&observation.text);
+        for text in texts {
+            *text = names.in_own_text(text);
         }
-        named.incidents = diagnosis.incidents.iter().map(|incident| self.incident(incident)).collect();
-        for stall in &mut named.stalls {
-            stall.node = self.in_own_text(&stall.node);
-        }
-        for rare in &mut named.rare_lines {
-            rare.line = self.log_line(rare.line.clone());
-            rare.first_after = rare.first_after.as_deref().map(|fault| self.in_own_text(fault));
-        }
-        named
     }
+    named
+}
 
-    /// Returns an incident for printing.
-    pub fn incident(&self, incident: &Incident) -> Incident {
-        let text = match incident.kind {
-            IncidentKind::Failure if incident.has_user_text() => self.before_colon(&incident.text),
-            _ => self.in_own_text(&incident.text),
-        };
-        Incident { text, ..incident.clone() }
-    }
+/// Names the nodes in a text whose part after the first colon may be a program's.
+fn before_colon(names: &NodeNames, text: &str) -> String {
+    let (own, rest) = text.split_at(text.find(':').unwrap_or(text.len()));
+    names.in_own_text(own) + rest
+}
 
-    /// Returns a line with the name of its node. Its text is kept.
-    pub fn log_line(&self, line: LogLine) -> LogLine {
-        if self.is_empty() {
-            return line;
-        }
-        LogLine { node: line.node.as_deref().map(|node| self.label_of(node).into()), ..line }
-    }
-
-    /// Returns the events for printing.
-    pub fn events(&self, events: &[Event]) -> Vec<Event> {
-        let mut named = events.to_vec();
-        for event in &mut named {
-            let texts = match event {
-                Event::FaultBegan { name, evidence, .. } => {
-                    evidence.iter_mut().map(|evidence| &mut evidence.proof).chain([name]).collect()
-                }
-                Event::FaultMissed { name, reason, .. } => vec![name, reason],
-                Event::NotVerified { action, reason, .. } => vec![action, reason],
-                _ => Vec::new(),
-            };
-            for text in texts {
-                *text = self.in_own_text(text);
-            }
-        }
-        named
-    }
-
-    /// Names the nodes in a text whose part after the first colon may be a program's.
-    fn before_colon(&self, text: &str) -> String {
-        let (own, rest) = text.split_at(text.find(':').unwrap_or(text.len()));
-        self.in_own_text(own) + rest
-    }
-
-    /// Names the faults in a text that has the `reason` of a user's checker or command. Since the reason may have been
-    /// shortened, nothing but the exact descriptions of the run's faults is replaced.
-    fn around_reason(&self, text: &str, reason: &str, faults: &[FaultSpan]) -> String {
-        let reason_end = text.find(reason).map_or(0, |start| start + reason.len());
-        let (kept, mut rest) = text.split_at(reason_end);
-        let mut named = kept.to_owned();
-        loop {
-            let found = faults.iter().filter(|fault| !fault.name.is_empty());
-            let found = found.filter_map(|fault| Some((rest.find(&fault.name)?, Reverse(fault.name.len()))));
-            let Some((start, Reverse(length))) = found.min() else { return named + rest };
-            named += &rest[..start];
-            named += &self.in_own_text(&rest[start..start + length]);
-            rest = &rest[start + length..];
-        }
+/// Names the faults in a text that has the `reason` of a user's checker or command. Since the reason may have been
+/// shortened, nothing but the exact descriptions of the run's faults is replaced.
+fn around_reason(names: &NodeNames, text: &str, reason: &str, faults: &[FaultSpan]) -> String {
+    let reason_end = text.find(reason).map_or(0, |start| start + reason.len());
+    let (kept, mut rest) = text.split_at(reason_end);
+    let mut named = kept.to_owned();
+    loop {
+        let found = faults.iter().filter(|fault| !fault.name.is_empty());
+        let found = found.filter_map(|fault| Some((rest.find(&fault.name)?, Reverse(fault.name.len()))));
+        let Some((start, Reverse(length))) = found.min() else { return named + rest };
+        named += &rest[..start];
+        named += &names.in_own_text(&rest[start..start + length]);
+        rest = &rest[start + length..];
     }
 }

@@ -57,42 +57,37 @@ impl RunDir {
         if let (RunVerdict::NotLinearizable, Some(first)) = (summary.verdict, problems.first_mut()) {
             let effect = self.read_diagnosis().and_then(|diagnosis| diagnosis.effect);
             let workload = self.read_workload().ok().flatten();
-            *first = Problem::of_anomaly(&first.text, summary.anomalies.first(), effect, workload.as_ref());
+            *first = anomaly_problem(&first.text, summary.anomalies.first(), effect, workload.as_ref());
         }
         problems
     }
 }
 
-impl Problem {
-    /// Creates the problem of a history that has failed its check, from its gravest anomaly.
-    pub fn of_anomaly(
-        text: &str,
-        anomaly: Option<&AnomalyRecord>,
-        effect: Option<Effect>,
-        workload: Option<&WorkloadRecord>,
-    ) -> Problem {
-        let is_command = workload.is_some_and(|record| record.histories[0].workload == commands::WORKLOAD);
-        let mut problem =
-            Problem::new(if is_command { ProblemKind::Command } else { ProblemKind::Anomaly }, text);
-        let Some(anomaly) = anomaly else { return problem };
-        problem.name.clone_from(&anomaly.kind);
-        problem.at_ns = Some(anomaly.at_ns);
-        let loss = if effect == Some(Effect::Lost) { LOST } else { "" };
-        let problem = problem.with_symptom(&format!("{}{loss}", anomaly.kind));
-        // A workload's own checker names no anomaly, so its reason is the symptom.
-        let own = workload.and_then(|record| record.result.as_ref()?.own.as_ref());
-        let reason = own.filter(|own| own.valid == Some(false)).map(|own| without_values(own.reason()));
-        match reason.filter(|reason| !reason.is_empty()) {
-            Some(reason) => {
-                Problem { aliases: vec![problem.signature.clone()], ..problem }.with_symptom(&reason)
-            }
-            None => problem,
-        }
+/// Creates the problem of a history that has failed its check, from its gravest anomaly.
+pub fn anomaly_problem(
+    text: &str,
+    anomaly: Option<&AnomalyRecord>,
+    effect: Option<Effect>,
+    workload: Option<&WorkloadRecord>,
+) -> Problem {
+    let is_command = workload.is_some_and(|record| record.histories[0].workload == commands::WORKLOAD);
+    let mut problem =
+        Problem::new(if is_command { ProblemKind::Command } else { ProblemKind::Anomaly }, text);
+    let Some(anomaly) = anomaly else { return problem };
+    problem.name.clone_from(&anomaly.kind);
+    problem.at_ns = Some(anomaly.at_ns);
+    let loss = if effect == Some(Effect::Lost) { LOST } else { "" };
+    let problem = problem.with_symptom(&format!("{}{loss}", anomaly.kind));
+    // A workload's own checker names no anomaly, so its reason is the symptom.
+    let own = workload.and_then(|record| record.result.as_ref()?.own.as_ref());
+    let reason = own.filter(|own| own.valid == Some(false)).map(|own| without_values(own.reason()));
+    match reason.filter(|reason| !reason.is_empty()) {
+        Some(reason) => Problem { aliases: vec![problem.signature.clone()], ..problem }.with_symptom(&reason),
+        None => problem,
     }
+}
 
-    /// Like [`Problem::of_anomaly`], for a further history of a run that has failed already.
-    pub fn of_further_anomaly(text: &str, anomaly: &AnomalyRecord) -> Problem {
-        Problem::of_anomaly(text, Some(anomaly), None, None)
-            .with_symptom(&normalize(&anomaly.kind).to_lowercase())
-    }
+/// Like [`anomaly_problem`], for a further history of a run that has failed already.
+pub fn further_anomaly_problem(text: &str, anomaly: &AnomalyRecord) -> Problem {
+    anomaly_problem(text, Some(anomaly), None, None).with_symptom(&normalize(&anomaly.kind).to_lowercase())
 }

@@ -222,8 +222,9 @@ impl<'a> CommandRunner<'a> {
                 format!("The check did not end within {:.1?}.", restart.timeout),
             ),
         });
-        let outcome = problem
-            .map_or(Recovered::Valid, |problem| Recovered::Invalid(problem.with_log(&exit.log).into()));
+        let outcome = problem.map_or(Recovered::Valid, |problem| {
+            Recovered::Invalid(problem.with_output(last_lines(&exit.log)).into())
+        });
         Ok(Recovery { outcome, journal, history, log: exit.log, unsupported: disk.unsupported() })
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::restart::problem::last_lines;
 use anyhow::Context;
 use ordeal_history::Recorder;
 
@@ -93,7 +94,7 @@ pub(super) fn record(
         journal.begin_workload();
         let script = run_workload(node, (&life, &journal), recorder, screen)?;
         std::thread::sleep(IDLE_TIME);
-        let crash = life.server.crash().map(|crash| crash.with_log(&life.server.output()));
+        let crash = life.server.crash().map(|crash| crash.with_output(last_lines(&life.server.output())));
         journal.note_write_back(|| life.disk.write_back());
         journal.mark(SHUTDOWN);
         life.server.cluster.stop();

@@ -12,6 +12,7 @@ use crate::node_id::NodeId;
 use crate::op::{Completion, Value};
 use crate::problem::{Problem, ProblemKind};
 use crate::restart::history::History;
+use crate::restart::problem::last_lines;
 use crate::restart::{Attempt, Nodes, Recovered, Restart};
 
 /// The result of a restart with its files, which last until the next restart.
@@ -91,7 +92,7 @@ impl Node<'_> {
         }
         let log = life.server.output();
         if let Recovered::Invalid(problem) = outcome {
-            outcome = Recovered::Invalid(problem.with_log(&log).into());
+            outcome = Recovered::Invalid(problem.with_output(last_lines(&log)).into());
         }
         self.system().check_protocol()?;
         let has_other_command = bootstrap && life.server.has_bootstrap_command();

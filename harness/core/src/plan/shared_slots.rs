@@ -10,6 +10,7 @@ use super::Definition;
 use super::definition::Draw;
 use super::slot::GAP_MS;
 use super::{Entry, Fault, FaultKind, Item, KindSet, Settings};
+use crate::plan::can_attack;
 use crate::rng::{Stream, derive, generator};
 use crate::system::NodeRole;
 
@@ -58,7 +59,7 @@ fn split_last(slots: &mut Vec<Entry>, count: usize) {
 /// Draws a fault on one of the roles that suit its kind. Returns `None` for a base kind, whose fault is in the slot.
 fn draw(kind: FaultKind, settings: &Settings, roles: &[NodeRole], rng: &mut Pcg64Mcg) -> Option<Fault> {
     let episode = Definition::of(kind).episode.as_ref()?;
-    let suitable: Vec<&NodeRole> = roles.iter().filter(|role| crate::plan::can_attack(kind, role)).collect();
+    let suitable: Vec<&NodeRole> = roles.iter().filter(|role| can_attack(kind, role)).collect();
     let role = suitable.choose(rng)?;
     let mut nodes = role.nodes.clone();
     nodes.shuffle(rng);

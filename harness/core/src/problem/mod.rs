@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub use self::kind::ProblemKind;
 use self::signature::{normalize, signature};
 use crate::exit::Cause;
+use crate::mask;
 use crate::node_id::NodeId;
 use crate::secrets;
 use crate::text::{quote_tail, split_quote};
@@ -94,6 +95,17 @@ impl Problem {
     /// Returns the message with the last line of the output.
     pub fn headline(&self) -> String {
         self.output.last().map_or_else(|| self.message.clone(), |line| format!("{}: {line}", self.message))
+    }
+
+    /// Adds the last lines of the program's log. They explain any problem but an anomaly, so the last of them is then part
+    /// of the signature.
+    pub fn with_output(mut self, output: Vec<String>) -> Problem {
+        self.output = output;
+        let evidence = if self.kind == ProblemKind::Anomaly { &[][..] } else { &self.output };
+        self.text = evidence.iter().fold(self.message.clone(), |text, line| format!("{text}\n  | {line}"));
+        let last = evidence.last().map(|line| mask::template(&secrets::mask(line))).unwrap_or_default();
+        let symptom = format!("{}: {last}", self.name);
+        self.with_symptom(&symptom)
     }
 }
 

@@ -12,6 +12,7 @@ use super::page::{END, Heading};
 use super::table::Context;
 use super::timeline::{Mark, TimelineData};
 use super::{markup, script};
+use crate::artifacts::named_events;
 use crate::artifacts::{Event, RunDir, RunState, spans};
 
 const FRAME: &str = include_str!("frames/live.html");
@@ -61,7 +62,7 @@ pub fn update(dir: &RunDir) -> anyhow::Result<String> {
 fn read(dir: &RunDir) -> anyhow::Result<(Progress, Value)> {
     let is_running = dir.state()? == RunState::Running;
     let names = dir.names();
-    let events = names.events(&if dir.events().exists() { dir.read_events()? } else { Vec::new() });
+    let events = named_events(&names, &if dir.events().exists() { dir.read_events()? } else { Vec::new() });
     let faults = spans(&events);
     let mut lines = VecDeque::new();
     for line in dir.named_log_lines(Vec::new(), &names) {

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use crate::artifacts::named_events;
 use ordeal_history::display::counted;
 
 use super::repeat;
@@ -428,7 +429,7 @@ pub fn incidents(events: &[Event]) -> String {
 #[must_use]
 pub fn named_incidents(events: &[Event], names: &NodeNames) -> String {
     let mut text = String::new();
-    for event in &names.events(events) {
+    for event in &named_events(&names, events) {
         let (at_ns, description) = match event {
             Event::Crashed { at_ns, node, how: cause, .. } => {
                 (at_ns, format!("{} exited unexpectedly: {cause}", names.label(*node)))

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use crate::artifacts::named_incident;
 use ordeal_history::display::{AccessKind, Status};
 use ordeal_history::{Certificate, History, Report};
 use serde::Serialize;
@@ -47,7 +48,7 @@ pub(super) struct Mark {
 impl Mark {
     pub fn of_run(dir: &RunDir, names: &NodeNames) -> Vec<Mark> {
         let failures = dir.incidents().into_iter().filter(|it| it.kind == IncidentKind::Failure);
-        let mark = |it| Mark { text: head(&names.incident(&it).text, MARK_CHARS), at_ns: it.at_ns };
+        let mark = |it| Mark { text: head(&named_incident(&names, &it).text, MARK_CHARS), at_ns: it.at_ns };
         failures.take(MARKS_MAX).map(mark).collect()
     }
 }

@@ -19,6 +19,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::restart::problem::not_restarted;
+use crate::restart::problem::unreadable;
 use ordeal_history::Recorder;
 
 use self::history::History;
@@ -176,7 +178,7 @@ impl Attempt<'_> {
         for read in &self.restart.script.reads {
             match client.perform(read, true)? {
                 Completion::Failed(reason) | Completion::Unknown(reason) => {
-                    problem.get_or_insert_with(|| Problem::unreadable(read, self.restart.timeout, &reason));
+                    problem.get_or_insert_with(|| unreadable(read, self.restart.timeout, &reason));
                 }
                 _ => serves = true,
             }
@@ -200,7 +202,7 @@ impl Attempt<'_> {
             }
             self.driver.system.check_protocol()?;
             if since.elapsed() >= timeout || (self.give_up)() {
-                return Ok(Some(Problem::not_restarted(self.restart.timeout, &reason)));
+                return Ok(Some(not_restarted(self.restart.timeout, &reason)));
             }
             std::thread::sleep((since.elapsed() / 10).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));
             self.nodes.restart_exited()?;

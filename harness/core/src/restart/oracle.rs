@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
+use crate::restart::problem::violation;
 use ordeal_history::models::{OpResult, TxnOp};
 use ordeal_history::{Answer, Budget, Call, Verdict};
 use serde_json::json;
@@ -36,14 +37,12 @@ pub fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow::Result
         && let Some(description) =
             lost_write(&transactions(&history.recording, entry.is_key_value())?, final_from_ns)
     {
-        return Ok(Recovered::Invalid(Problem::violation("lost write", &description).into()));
+        return Ok(Recovered::Invalid(violation("lost write", &description).into()));
     }
     Ok(match check_alone(&history)? {
         (Verdict::Valid, ..) => Recovered::Valid,
         (Verdict::Unknown, _, reason) => Recovered::Unknown(reason),
-        (Verdict::Invalid, kind, description) => {
-            Recovered::Invalid(Problem::violation(&kind, &description).into())
-        }
+        (Verdict::Invalid, kind, description) => Recovered::Invalid(violation(&kind, &description).into()),
     })
 }
 

@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use ordeal_history::display::{printable, shortened};
 
-use crate::mask;
 use crate::op::Op;
 use crate::problem::{Problem, ProblemKind};
-use crate::secrets;
 use crate::system::stack_trace;
 use crate::verdict::full_stop;
 
@@ -16,41 +14,23 @@ const OUTPUT_LINES_MAX: usize = 8;
 const ERROR_LEVELS: [&str; 3] = ["ERROR", "FATAL", "PANIC"];
 const ERROR_WORDS: [&str; 6] = ["error", "exception", "fatal", "panic", "assert", "failed"];
 
-impl Problem {
-    pub(super) fn violation(name: &str, description: &str) -> Problem {
-        let message = printable(&shortened(&full_stop(description), SENTENCE_CHARS_MAX));
-        Problem { name: printable(name), ..Problem::new(ProblemKind::Anomaly, message) }.with_log("")
-    }
+pub(super) fn violation(name: &str, description: &str) -> Problem {
+    let message = printable(&shortened(&full_stop(description), SENTENCE_CHARS_MAX));
+    Problem { name: printable(name), ..Problem::new(ProblemKind::Anomaly, message) }.with_output(Vec::new())
+}
 
-    pub(super) fn not_restarted(timeout: Duration, reason: &str) -> Problem {
-        let reason = crate::system::printable(reason);
-        Problem::new(
-            ProblemKind::NotRestarted,
-            format!("The server did not serve within {timeout:.1?}: {reason}"),
-        )
-    }
+pub(super) fn not_restarted(timeout: Duration, reason: &str) -> Problem {
+    let reason = crate::system::printable(reason);
+    Problem::new(
+        ProblemKind::NotRestarted,
+        format!("The server did not serve within {timeout:.1?}: {reason}"),
+    )
+}
 
-    pub(super) fn unreadable(read: &Op, timeout: Duration, reason: &str) -> Problem {
-        let object = if read.key.is_null() { "its data".to_owned() } else { read.key.to_string() };
-        let message = format!("The server is up, but did not return {object} within {timeout:.1?}: {reason}");
-        Problem::new(ProblemKind::NotRestarted, crate::system::printable(&message))
-    }
-
-    /// Adds the last lines of the program's log. They explain any problem but an anomaly, so the last of them is then
-    /// part of the signature.
-    pub fn with_log(self, log: &str) -> Problem {
-        self.with_output(last_lines(log))
-    }
-
-    /// Adds lines that [`last_lines`] has chosen.
-    pub fn with_output(mut self, output: Vec<String>) -> Problem {
-        self.output = output;
-        let evidence = if self.kind == ProblemKind::Anomaly { &[][..] } else { &self.output };
-        self.text = evidence.iter().fold(self.message.clone(), |text, line| format!("{text}\n  | {line}"));
-        let last = evidence.last().map(|line| mask::template(&secrets::mask(line))).unwrap_or_default();
-        let symptom = format!("{}: {last}", self.name);
-        self.with_symptom(&symptom)
-    }
+pub(super) fn unreadable(read: &Op, timeout: Duration, reason: &str) -> Problem {
+    let object = if read.key.is_null() { "its data".to_owned() } else { read.key.to_string() };
+    let message = format!("The server is up, but did not return {object} within {timeout:.1?}: {reason}");
+    Problem::new(ProblemKind::NotRestarted, crate::system::printable(&message))
 }
 
 /// Returns the lines of a log that explain a failure, safe for a terminal. They are its last ones, with an error

@@ -7,6 +7,8 @@ use super::Run;
 use crate::artifacts::FaultTable;
 use crate::artifacts::fault_log::VerifiedFault;
 use crate::cluster::Cluster;
+use crate::plan::can_attack;
+use crate::plan::is_standard;
 use crate::plan::{FaultKind, KindSet};
 use crate::system::NodeRole;
 use crate::threads::Lock;
@@ -58,7 +60,7 @@ impl Run<'_> {
     fn intended_kinds(&self, role: &NodeRole) -> KindSet {
         let mut intended = KindSet::default();
         let permitted = role.kinds();
-        for kind in self.spec.kinds.filter(crate::plan::is_standard).union(self.spec.requested).iter() {
+        for kind in self.spec.kinds.filter(is_standard).union(self.spec.requested).iter() {
             match kind.graceful_form() {
                 Some(graceful) if permitted.needs_graceful(kind) => intended.insert(graceful),
                 _ => intended.insert(kind),
@@ -70,7 +72,7 @@ impl Run<'_> {
 
 /// Returns whether a kind or its graceful form is allowed on a role, and has anything to hit there.
 pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: FaultKind) -> bool {
-    if !crate::plan::can_attack(kind, role) && !role.kinds().needs_graceful(kind) {
+    if !can_attack(kind, role) && !role.kinds().needs_graceful(kind) {
         return false;
     }
     match kind.family() {
@@ -81,7 +83,7 @@ pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: FaultKind) -> bo
         FaultKind::Power | FaultKind::Disk | FaultKind::Damage => {
             let writers = cluster.hub.writers();
             let writes = |role: &NodeRole| {
-                crate::plan::can_attack(kind, role) && role.nodes.iter().any(|node| writers.contains(node))
+                can_attack(kind, role) && role.nodes.iter().any(|node| writers.contains(node))
             };
             writes(role) || !cluster.roles().iter().any(writes)
         }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::artifacts::named_problem;
 use anyhow::Context;
 use ordeal_history::{Budget, Header, Recorder};
 
@@ -243,7 +244,7 @@ impl<'a> Session<'a> {
     pub fn report(&self, problem: Problem) {
         let mut problems = self.problems.locked();
         if !problems.contains(&problem) {
-            self.screen.say(&self.names.problem(&problem).text);
+            self.screen.say(&named_problem(&self.names, &problem).text);
             problems.push(problem);
         }
     }

@@ -1,5 +1,6 @@
 //! Checks the history of a run, and combines the result with everything else that the run recorded.
 
+use crate::artifacts::anomaly_problem;
 use ordeal_history::{Budget, History, Progress, Report, Verdict};
 
 use super::availability::{RequestLog, split};
@@ -344,7 +345,7 @@ fn add_problems_of_history(problems: &mut Vec<Problem>, check: &RunCheck, events
         Verdict::Valid => {}
         Verdict::Invalid => {
             let effect = check.impact.as_ref().and_then(diagnosis::effect);
-            problems.insert(0, Problem::of_anomaly(headline, anomalies.first(), effect, record.as_ref()));
+            problems.insert(0, anomaly_problem(headline, anomalies.first(), effect, record.as_ref()));
         }
         Verdict::Unknown => problems.insert(0, Problem::new(ProblemKind::Undecided, headline)),
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use crate::artifacts::further_anomaly_problem;
 use ordeal_history::check::isolation::{self, IsolationReport, Transactions};
 use ordeal_history::check::{Analysis, Checked, Consistency, SetStatistics, Violation};
 use ordeal_history::display::{Row, Status, printable};
@@ -187,7 +188,7 @@ impl RunCheck {
             (Verdict::Unknown, _) => self.checked.warnings.push(headline),
             (Verdict::Invalid, Verdict::Invalid) => {
                 self.problems.push(match other.anomalies.first() {
-                    Some(anomaly) => Problem::of_further_anomaly(&headline, anomaly),
+                    Some(anomaly) => further_anomaly_problem(&headline, anomaly),
                     None => Problem::new(ProblemKind::Anomaly, headline),
                 });
             }

@@ -12,6 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Instant;
 
+use crate::artifacts::named_diagnosis;
 use crate::plan::Options;
 use clap::Args;
 use ordeal_harness_core::internal::spec::check_measurable;
@@ -485,8 +486,10 @@ impl Checked {
             }
         }
         let names = self.run.as_ref().map(RunDir::names).unwrap_or_default();
-        let diagnosed =
-            self.diagnosis.iter().flat_map(|it| diagnosis::rows(&names.diagnosis(it), self.run.as_ref()));
+        let diagnosed = self
+            .diagnosis
+            .iter()
+            .flat_map(|it| diagnosis::rows(&named_diagnosis(&names, it), self.run.as_ref()));
         details.extend(diagnosed.map(|(label, value)| format!("{label:<12} {value}")));
         let details = details.iter().map(|line| format!("  {}\n", printable(line)));
         let late = self.late.iter().map(|late| format!("availability: {late}\n"));

@@ -5,6 +5,7 @@ mod view;
 
 use std::time::Duration;
 
+use crate::artifacts::named_events;
 use clap::Args;
 use ordeal_harness_core::internal::{ErrorCount, Filter, Listing, RunResult, recorded};
 use serde::Serialize;
@@ -148,7 +149,7 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
 fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
     let first = plan.to_string().lines().next().unwrap_or_default().to_owned();
     let names = run.names();
-    let faults = text::faults(&spans(&names.events(events)));
+    let faults = text::faults(&spans(&named_events(&names, events)));
     format!("{}\n{first}\n{faults}{}", run.name(), text::named_incidents(events, &names))
 }
 

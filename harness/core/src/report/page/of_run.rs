@@ -1,6 +1,7 @@
 //! The page of a run. Besides the history it shows what only a run records, such as logs, leaders and coverage.
 //! Most of that is read from the run's directory.
 
+use crate::artifacts::named_events;
 use ordeal_history::Budget;
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::display::Row;
@@ -43,7 +44,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let result = RunResult::of(&of.summary).diagnosed().named();
     let RunResult { dir, summary, coverage, .. } = &result;
     let names = dir.names();
-    let named_events = names.events(&of.events);
+    let named_events = named_events(&names, &of.events);
     let spans = spans(&named_events);
     let is_routed = dir.is_routed();
     let drawn = DrawnHistory::read(of, &result);

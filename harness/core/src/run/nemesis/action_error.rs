@@ -48,13 +48,16 @@ impl ScheduleError {
     }
 }
 
-impl FaultLog<'_> {
-    /// Logs a failed action, and returns the error that ends the schedule.
-    pub(super) fn fail(self, fault: Option<usize>, name: String, error: ActionError) -> ScheduleError {
-        match self.events.not_verified((self.now_ns)(), fault, &error.reason) {
-            Ok(()) => ScheduleError::new(error.cause, name, error.reason),
-            Err(error) => error.into(),
-        }
+/// Logs a failed action, and returns the error that ends the schedule.
+pub(super) fn fail(
+    log: FaultLog<'_>,
+    fault: Option<usize>,
+    name: String,
+    error: ActionError,
+) -> ScheduleError {
+    match log.events.not_verified((log.now_ns)(), fault, &error.reason) {
+        Ok(()) => ScheduleError::new(error.cause, name, error.reason),
+        Err(error) => error.into(),
     }
 }
 

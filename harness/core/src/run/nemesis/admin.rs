@@ -21,6 +21,7 @@ use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::{AdminChange, Entry, Fault, FaultKind, Item, Plan, Victims};
+use crate::run::nemesis::action_error::fail;
 use crate::system::{forget_own_groups, leaders};
 use crate::units::millis;
 use migration::MigrationKill;
@@ -145,7 +146,7 @@ impl Changes<'_> {
                 if succeeded == 0 && missed.len() + 1 >= PLANNED_FOR_ONE_SUCCESS && !self.stop.is_set() =>
             {
                 let name = format!("none of {}", kind.counted(missed.len() + 1));
-                Err(self.log().fail(None, name, ActionError::set_up(reason)))
+                Err(fail(self.log(), None, name, ActionError::set_up(reason)))
             }
             _ => Ok(None),
         }
@@ -229,7 +230,7 @@ impl Changes<'_> {
         match self.target.perform(&Action::Start { node }) {
             Ok(started) => change.evidence.push(started),
             // Other active faults cannot explain this failure.
-            Err(error) => return Err(self.log().fail(Some(change.fault), change.name.clone(), error)),
+            Err(error) => return Err(fail(self.log(), Some(change.fault), change.name.clone(), error)),
         }
         self.retry(change, until, |_| self.target.act(&Action::Add { node }))
     }
@@ -302,7 +303,7 @@ impl Changes<'_> {
             }
             if !self.active_faults.since(since) && since.elapsed() >= self.timeout {
                 let error = ActionError::set_up(reason);
-                return Err(self.log().fail(Some(change.fault), change.name.clone(), error));
+                return Err(fail(self.log(), Some(change.fault), change.name.clone(), error));
             }
         }
     }
@@ -350,7 +351,7 @@ impl Changes<'_> {
                 return Ok(None);
             }
             if !self.active_faults.since(since) && since.elapsed() >= self.timeout {
-                return Err(self.log().fail(Some(change.fault), format!("undo {}", change.name), error));
+                return Err(fail(self.log(), Some(change.fault), format!("undo {}", change.name), error));
             }
             // Waiting on a latch that is already set would return immediately.
             std::thread::sleep(PAUSE);

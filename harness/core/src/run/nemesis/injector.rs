@@ -17,6 +17,7 @@ use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::plan::injectable::{Injected, Reversible, Site};
 use crate::plan::{Entry, Fault, FaultKind, Injection, KindSet};
+use crate::run::nemesis::action_error::fail;
 use crate::system::faults::{Effect, Overlap};
 
 // Reasons why a fault is skipped.
@@ -103,7 +104,7 @@ impl<'a> Injector<'a> {
         match (skip_reason, fault.parameters.heal(&site)) {
             (Ok(reason), Ok(_)) => self.skip(FaultEntry { number, kind, name }, reason),
             (Err(error), _) | (_, Err(error)) => {
-                Err(self.log.fail(Some(number), name, ActionError::of_step(fault, &error)))
+                Err(fail(self.log, Some(number), name, ActionError::of_step(fault, &error)))
             }
         }
     }
@@ -142,7 +143,7 @@ impl<'a> Injector<'a> {
                 Err(error) if error.reason.unmet || self.is_excused(&step.action, since) => {
                     skip_reason = error.reason.reason;
                 }
-                Err(error) => return Err(self.log.fail(Some(number), name, error)),
+                Err(error) => return Err(fail(self.log, Some(number), name, error)),
             }
         }
         if applied.is_empty() {
@@ -165,7 +166,7 @@ impl<'a> Injector<'a> {
                 self.log.undone(number, evidence.clone())?;
                 Ok(Some(evidence))
             }
-            Err(error) => Err(self.log.fail(Some(number), format!("undo {}", active.name), error)),
+            Err(error) => Err(fail(self.log, Some(number), format!("undo {}", active.name), error)),
         }
     }
 

@@ -8,6 +8,7 @@ use anyhow::bail;
 use crate::artifacts::require::Requirement;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::plan::Definition;
+use crate::plan::can_attack;
 use crate::plan::{FaultKind, KindSet};
 use crate::system::NodeRole;
 use crate::system::faults::Driver;
@@ -117,7 +118,7 @@ impl KindRules<'_> {
             return Some("no node takes it; see `faults` in the system file".to_owned());
         }
         if let Some(episode) = &Definition::of(kind).episode
-            && !self.roles.iter().any(|role| crate::plan::can_attack(kind, role))
+            && !self.roles.iter().any(|role| can_attack(kind, role))
         {
             return Some(format!("it needs {}", episode.suitable_role));
         }

@@ -17,6 +17,7 @@ use super::catalogue::{self, cell_kind, find, main_kind};
 use super::context::names::{GROW, LONG_OUTAGE, WALK, strikes_calls};
 use super::scope::{Scope, action_episodes};
 use crate::cluster::roles_of;
+use crate::plan::is_standard;
 use crate::plan::{
     Entry, FaultKind, Item, KILL_POINT, KindSet, Options, PlannedEpisode, Sequence, Settings, Variation,
 };
@@ -215,7 +216,7 @@ impl Planner<'_> {
     /// Returns the names of `--first`, and then those of the requested kinds that have no early turn anyway.
     fn first_names(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.options.first.iter().map(String::as_str).collect();
-        names.extend(self.requested.filter(|kind| !crate::plan::is_standard(kind)).names());
+        names.extend(self.requested.filter(|kind| !is_standard(kind)).names());
         names
     }
 }
@@ -270,7 +271,7 @@ fn open(
     let start = opening.placed;
     for family in families {
         for kind in KindSet::all().iter() {
-            if kind.family() != family || !crate::plan::is_standard(kind) {
+            if kind.family() != family || !is_standard(kind) {
                 continue;
             }
             if kind == FaultKind::Power && opening.place(strikes_calls) {
@@ -298,7 +299,7 @@ fn with_cells<'a>(round: &[&'a str], one_of_each: Range<usize>, scope: &Scope<'_
     kinds.push(FaultKind::Partition);
     for name in round {
         if let Some(kind) = find(name).and_then(cell_kind)
-            && crate::plan::is_standard(kind)
+            && is_standard(kind)
             && kind != FaultKind::Kill
             && !kinds.contains(&kind)
         {
