@@ -19,7 +19,9 @@ use crate::operation::{Answer, Call, Operation, Outcome};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct UntypedHistory {
+    /// The operations.
     pub operations: Vec<UntypedOperation>,
+    /// Warnings about the file.
     pub warnings: Vec<String>,
     /// The reason why the file cannot be called valid even if these operations are.
     pub incompleteness: Option<String>,
@@ -29,21 +31,33 @@ pub struct UntypedHistory {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct UntypedOperation {
+    /// The id, which is unique within the history.
     pub id: u64,
+    /// The client that invoked it.
     pub client: u32,
+    /// The function's name, such as `enqueue`.
     pub function: String,
+    /// The key, or null if the history has no keys.
     pub key: Value,
     /// The key as `--key` names it.
     pub key_name: Option<String>,
+    /// The value of the invocation.
     pub argument: Value,
+    /// Whether it succeeded, failed or has an unknown outcome.
     pub status: Status,
+    /// The value of a successful completion.
     pub result: Value,
     /// Whether the result only repeats the argument, which is how Jepsen acknowledges a write.
     pub is_echo: bool,
+    /// The error of the completion, or else empty.
     pub error: String,
+    /// The time of the invocation.
     pub invoked_ns: u64,
+    /// The time of the completion, if there is one.
     pub returned_ns: Option<u64>,
+    /// The node that the client called, if the history names it.
     pub node: Option<String>,
+    /// Whether the history marks it as final, as it does the reads after the last fault.
     pub is_final: bool,
 }
 
