@@ -4,7 +4,7 @@
 //! Data flows one way: [`formats`] parse a file into typed operations ([`operation`], [`history`]),
 //! [`mod@check`] compares them with one of the [`models`] and extracts a counterexample, and [`display`] puts
 //! it into words. [`linear`] is the linearizability search, generic over the model. [`recorder`] writes a
-//! history during a run.
+//! history during a run, and [`text`] decodes the files that users write.
 //!
 //! The crate knows nothing of Raft or of Ordeal's wire protocol.
 
@@ -17,6 +17,7 @@ pub mod linear;
 pub mod models;
 pub mod operation;
 pub mod recorder;
+pub mod text;
 
 pub use check::explain::frontier::{Blocked, Frontier, frontier};
 pub use check::guarantees::{

@@ -14,12 +14,11 @@ use super::error::{FormatError, ParseError, Place, excerpt, io_error};
 use super::jepsen::layout::Layout;
 use super::jepsen::{self, text};
 use super::jsonl::ReadError;
-use super::utf16::{Utf16, has_mark};
 
 /// The size of the sample: about 3,000 entries.
 const SAMPLE_BYTES: u64 = 256 << 10;
 
-const UTF8_MARK: &[u8] = "\u{feff}".as_bytes();
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
 /// A decoded stream, and the findings about its beginning.
 pub(super) struct Detected {
@@ -61,49 +60,36 @@ pub(super) fn detect(
 }
 
 /// Returns the decoded sample, the rest of the stream, and whether it was compressed.
-fn decode(mut rest: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>, bool)> {
-    let sample_of = |stream: &mut dyn Read| {
-        let mut sample = Vec::new();
-        stream.take(SAMPLE_BYTES).read_to_end(&mut sample).map(|_| sample)
+fn decode(mut file: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>, bool)> {
+    let mut magic = Vec::new();
+    file.by_ref().take(GZIP_MAGIC.len() as u64).read_to_end(&mut magic)?;
+    let is_compressed = magic == GZIP_MAGIC;
+    let whole = Cursor::new(magic).chain(file);
+    let mut rest: Box<dyn Read> = if is_compressed {
+        Box::new(crate::text::reader(MultiGzDecoder::new(whole)))
+    } else {
+        Box::new(crate::text::reader(whole))
     };
-    let mut sample = sample_of(&mut rest)?;
-    let is_compressed = sample.starts_with(b"\x1f\x8b");
-    if is_compressed {
-        rest = Box::new(MultiGzDecoder::new(Cursor::new(sample).chain(rest)));
-        sample = sample_of(&mut rest)?;
-    }
-    if has_mark(&sample) {
-        rest = Box::new(Utf16::new(Cursor::new(sample).chain(rest))?);
-        sample = sample_of(&mut rest)?;
-    }
-    if sample.starts_with(UTF8_MARK) {
-        sample.drain(..UTF8_MARK.len());
-    }
+    let mut sample = Vec::new();
+    rest.by_ref().take(SAMPLE_BYTES).read_to_end(&mut sample)?;
     Ok((sample, rest, is_compressed))
 }
 
 /// Names a file that is commonly mistaken for a history, with a hint.
 fn unsupported(path: &Path, sample: &[u8]) -> Option<(&'static str, &'static str)> {
     const JEPSEN: &str = "use history.edn from the same directory";
-    const UNPACK: &str = "unpack it first; only a single file compressed with gzip is read directly";
-    let starts = |magic: &[u8]| sample.starts_with(magic);
-    Some(match () {
-        () if starts(b"JEPSEN") => ("this is Jepsen's binary test.jepsen, which Ordeal cannot read", JEPSEN),
-        () if path.ends_with("test.fressian") => {
-            ("this is Jepsen's binary test.fressian, which Ordeal cannot read", JEPSEN)
-        }
-        () if path.ends_with("watch.json") && starts(b"{\"Request\"") => {
-            ("these are the watches of one client of an etcd test", "name the directory of the whole report")
-        }
-        () if starts(b"PK\x03\x04") => ("this is a zip archive", UNPACK),
-        () if starts(b"\x28\xb5\x2f\xfd") => ("the file is compressed with zstd", UNPACK),
-        () if starts(b"\xfd7zXZ") => ("the file is compressed with xz", UNPACK),
-        () if starts(b"BZh") => ("the file is compressed with bzip2", UNPACK),
-        () if !starts(&MAGIC) && sample.get(256..262) == Some(b"\0ustar") => {
-            ("this is a tar archive", UNPACK)
-        }
-        () => return None,
-    })
+    if sample.starts_with(b"JEPSEN") {
+        Some(("this is Jepsen's binary test.jepsen, which Ordeal cannot read", JEPSEN))
+    } else if path.ends_with("test.fressian") {
+        Some(("this is Jepsen's binary test.fressian, which Ordeal cannot read", JEPSEN))
+    } else if path.ends_with("watch.json") && sample.starts_with(b"{\"Request\"") {
+        Some((
+            "these are the watches of one client of an etcd test",
+            "name the directory of the whole report",
+        ))
+    } else {
+        None
+    }
 }
 
 fn format_of(sample: &[u8]) -> Result<Format, String> {
@@ -123,6 +109,10 @@ fn format_of(sample: &[u8]) -> Result<Format, String> {
         Ok(Format::Jepsen)
     } else if text::is_operation(first_line) {
         Ok(Format::JepsenText)
+    } else if first_line.contains('\0') {
+        // An archive of a test's directory contains lines of its log, but must not pass for that log.
+        Err("the file is not text; unpack it first if it is an archive, or compressed other than with gzip"
+            .to_owned())
     } else if text.lines().any(text::is_log_line) {
         Ok(Format::JepsenLog)
     } else {

@@ -21,7 +21,6 @@ mod reader;
 mod record;
 mod source;
 mod untyped;
-mod utf16;
 mod write;
 
 use std::fmt;
