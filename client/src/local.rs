@@ -3,9 +3,9 @@
 //! The cluster describes itself in a file in its directory, and holds a lock on that file while it runs. A
 //! file left by a killed cluster is therefore ignored; its ports may belong to something else by now.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -73,18 +73,27 @@ impl LocalCluster {
     /// # Errors
     /// If the description cannot be written.
     pub fn publish(&self, dir: &Path) -> io::Result<File> {
-        let temporary = dir.join(FILE).with_extension("new");
-        let mut file = File::create(&temporary)?;
-        file.lock()?;
+        // The umask decides who may read it, as for any other file.
+        let mut file =
+            tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(dir)?;
+        file.as_file().lock()?;
         file.write_all(&serde_json::to_vec(self)?)?;
-        fs::rename(temporary, dir.join(FILE))?;
-        Ok(file)
+        Ok(file.persist(dir.join(FILE))?)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_description_has_the_mode_of_an_ordinary_file() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let published = LocalCluster::default().publish(dir.path()).expect("a description");
+        let ordinary = File::create(dir.path().join("ordinary")).expect("a file");
+        let mode = |file: File| file.metadata().expect("an open file").mode();
+        assert_eq!(mode(published), mode(ordinary));
+    }
 
     #[test]
     fn a_cluster_is_found_while_it_publishes_again_and_not_after_its_end() {

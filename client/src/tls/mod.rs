@@ -15,11 +15,13 @@
 mod node;
 mod stream;
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
 use clap::Args;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -240,12 +242,14 @@ fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErr
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     /// Several times the size of a system's whole CA bundle.
     const FILE_BYTES_MAX: u64 = 1 << 20;
+    let unreadable =
+        |error: io::Error| TlsError::new(path, error.to_string(), "check the path and its permissions");
+    let file = File::open(path).map_err(unreadable)?.take(FILE_BYTES_MAX);
+    // Windows editors may prepend a byte-order mark, or save UTF-16.
+    let mut decoder = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(file);
     let mut bytes = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX), &mut bytes))
-        .map_err(|error| TlsError::new(path, error.to_string(), "check the path and its permissions"))?;
-    // Some Windows editors prepend a byte order mark.
-    Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).to_vec())
+    decoder.read_to_end(&mut bytes).map_err(unreadable)?;
+    Ok(bytes)
 }
 
 fn invalid_pem(path: &Path, expected: &str, error: &pem::Error) -> TlsError {
