@@ -1,4 +1,6 @@
-//! The syntax of sizes in flags.
+//! The syntax of sizes, shared by every command and file format.
+//!
+//! A bare `K` is documented as 1,024 bytes, as in `du -h`, and `KB` as 1,000. `bytesize` reads both as 1,000.
 
 use std::ops::RangeInclusive;
 
@@ -18,8 +20,10 @@ pub fn parse<T: TryFrom<u64>>(text: &str, range: RangeInclusive<u64>) -> Result<
 
 fn try_parse(text: &str) -> Option<u64> {
     let number = text.trim_end_matches(char::is_alphabetic);
-    let unit_bytes: u128 = match text[number.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => return number.trim_end().parse().ok(),
+    let unit = text[number.len()..].to_ascii_lowercase();
+    let number = number.trim();
+    let unit_bytes: u64 = match unit.as_str() {
+        "" | "b" => return number.parse().ok(),
         "kb" => 1_000,
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,
@@ -30,11 +34,12 @@ fn try_parse(text: &str) -> Option<u64> {
         "t" | "ti" | "tib" => 1 << 40,
         _ => return None,
     };
-    let number = number.trim_end();
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: u64 = format!("{}{fraction}", whole.parse::<u64>().ok()?).parse().ok()?;
-    let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-    (u128::from(digits) * unit_bytes / scale).try_into().ok()
+    let bytes = (number.parse::<f64>().ok()? * unit_bytes as f64).round();
+    if number.starts_with('-') || !(0.0..u64::MAX as f64).contains(&bytes) {
+        return None;
+    }
+    #[expect(clippy::cast_possible_truncation, reason = "it is a whole number within the range")]
+    Some(bytes as u64)
 }
 
 #[cfg(test)]
@@ -50,6 +55,11 @@ mod tests {
             ("2Mi", 2 << 20),
             ("500 MB", 500_000_000),
             ("1.5GiB", 3 << 29),
+            ("1MB", 1_000_000),
+            ("1.001kb", 1_001),
+            (" .5g", 1 << 29),
+            ("1e3MB", 1_000_000_000),
+            ("18446744073709551615", u64::MAX),
         ] {
             assert_eq!(parse(text, 0..=u64::MAX), Ok(bytes), "{text}");
         }
@@ -59,6 +69,9 @@ mod tests {
     fn rejects_malformed_sizes_and_those_out_of_range() {
         for text in ["", "M", "1.5", "-1K", "1.2.3K", "1é", "1e3", "99999999999T", "0", "1025K"] {
             assert!(parse::<u64>(text, 1..=1 << 20).is_err(), "{text}");
+        }
+        for text in ["nan G", "inf G", "1e30G", "16777216T", "-0.0001K", "1,5G"] {
+            assert!(parse::<u64>(text, 0..=u64::MAX).is_err(), "{text}");
         }
     }
 }

@@ -12,7 +12,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand, value_parser};
 use ordeal_client::tls::ClientTlsArgs;
 use ordeal_client::wire::NodeId;
-use ordeal_client::{ClientConfig, duration};
+use ordeal_client::{ClientConfig, duration, size};
 
 use crate::error::{Error, Result};
 use crate::input::Input;
@@ -434,19 +434,7 @@ fn parse_assignment(text: &str) -> std::result::Result<(String, String), &'stati
 }
 
 fn parse_size(text: &str) -> std::result::Result<u64, String> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let shift = match unit.to_ascii_uppercase().as_str() {
-        "" | "B" => Some(0),
-        "K" | "KB" | "KIB" => Some(10),
-        "M" | "MB" | "MIB" => Some(20),
-        "G" | "GB" | "GIB" => Some(30),
-        _ => None,
-    };
-    let bytes =
-        number.parse::<u64>().ok().zip(shift).and_then(|(number, shift)| number.checked_mul(1 << shift));
-    bytes
-        .filter(|&bytes| bytes > 0)
-        .ok_or_else(|| "expected a positive size, like 512K, 64M or 2G".to_owned())
+    size::parse(text, 1..=u64::MAX)
 }
 
 fn parse_memory(text: &str) -> std::result::Result<u64, String> {
