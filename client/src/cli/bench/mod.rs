@@ -98,7 +98,7 @@ pub(super) struct BenchArgs {
     /// Seed for the operations
     #[arg(long, default_value = "1")]
     seed: u64,
-    /// Warm-up time before measuring (0ms to 1h)
+    /// Warm-up time before measuring (0s to 1h)
     #[arg(long, default_value = "500ms", value_parser = parse_warm_up)]
     warm_up: Duration,
 }
@@ -208,16 +208,20 @@ fn parse_share(text: &str) -> Result<f64, String> {
 }
 
 fn parse_time(text: &str) -> Result<Duration, String> {
-    time_from(text, TIME_MS_MIN, "100ms")
+    time_from(text, TIME_MS_MIN)
 }
 
 fn parse_warm_up(text: &str) -> Result<Duration, String> {
-    time_from(text, 0, "0ms")
+    time_from(text, 0)
 }
 
-fn time_from(text: &str, min_ms: u64, min: &str) -> Result<Duration, String> {
+fn time_from(text: &str, min_ms: u64) -> Result<Duration, String> {
     match milliseconds(text)? {
         Some(ms) if (min_ms..=TIME_MS_MAX).contains(&ms) => Ok(Duration::from_millis(ms)),
-        _ => Err(format!("expected {min} to 1h")),
+        _ => {
+            let [min, max] =
+                [min_ms, TIME_MS_MAX].map(|ms| crate::duration::format(Duration::from_millis(ms)));
+            Err(format!("expected {min} to {max}"))
+        }
     }
 }
