@@ -1,17 +1,20 @@
 //! The HTTP API (docs/store/http.md): a gateway that serves each connection on its own thread and talks to the
 //! cluster as an ordinary client, so that it never runs on a node's event loop.
+//!
+//! [`protocol`] and [`socket`] know nothing of the API's paths, and `ordeal serve` uses them too.
 
 mod api;
 mod conditions;
 mod metrics;
-mod protocol;
+pub mod protocol;
 mod slots;
+pub mod socket;
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::audience::{Audience, REFUSAL};
 use crate::config::{ClientConfig, Prefer};
@@ -20,6 +23,7 @@ use crate::wire::NodeId;
 use api::Api;
 use protocol::{Framing, ReadError, Request, Response};
 use slots::{Slot, Slots};
+use socket::TimedSocket;
 
 /// The time for a request to arrive, including the idle time before it, and for a response to be read.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(30);
@@ -100,20 +104,17 @@ impl Gateway {
     }
 
     /// Refuses a connection that gets no thread. A TLS handshake would block, so such a client gets no response.
-    fn refuse(&self, mut socket: &TcpStream, response: &Response) {
+    fn refuse(&self, socket: &TcpStream, response: &Response) {
         self.api.count(response.status);
-        if self.tls.is_none() && socket.set_nonblocking(true).is_ok() {
-            // Closing with unread input would reset the connection.
-            let mut start = [0; 4096];
-            let count = socket.read(&mut start).unwrap_or(0);
-            let _closed = response.write(&mut socket, Framing::last(&start[..count]));
+        if self.tls.is_none() {
+            let _closed = socket::refuse(socket, response);
         }
     }
 
     fn serve_connection(&self, slot: &Slot) -> io::Result<()> {
         slot.socket.set_nodelay(true)?;
         let is_local = self.tls.is_none() && slot.socket.local_addr()?.ip().to_canonical().is_loopback();
-        let socket = TimedSocket { socket: &slot.socket, deadline: Instant::now() };
+        let socket = TimedSocket::new(&slot.socket, Duration::ZERO);
         let mut stream = BufReader::new(Stream::server(socket, self.tls.as_ref())?);
         while let Some((response, framing)) = self.next_response(&mut stream, slot, is_local) {
             self.api.count(response.status);
@@ -162,7 +163,9 @@ impl Gateway {
                 return Some((Response::rejected(403, "requests from web pages are refused"), last));
             }
             Ok(request) => request,
-            Err(ReadError::Invalid(response)) => return Some((response, last)),
+            Err(ReadError::Invalid { status, message }) => {
+                return Some((Response::rejected(status, &message), last));
+            }
             Err(ReadError::Closed) => {
                 slot.wait(Shutdown::Read);
                 return None;
@@ -197,39 +200,4 @@ fn is_cross_origin(request: &Request, is_local: bool) -> bool {
     request.header("origin").is_some()
         || request.header("sec-fetch-site").is_some_and(|site| site != "none")
         || (is_local && request.host.as_deref().is_some_and(is_dns_rebinding))
-}
-
-/// A socket whose reads and writes share one deadline, so that a trickle of bytes cannot extend it.
-struct TimedSocket<'a> {
-    socket: &'a TcpStream,
-    deadline: Instant,
-}
-
-impl TimedSocket<'_> {
-    fn allow(&mut self, time: Duration) {
-        self.deadline = Instant::now() + time;
-    }
-
-    fn time_left(&self) -> io::Result<Option<Duration>> {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(Some(left)) }
-    }
-}
-
-impl Read for TimedSocket<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.socket.set_read_timeout(self.time_left()?)?;
-        self.socket.read(buffer)
-    }
-}
-
-impl Write for TimedSocket<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.socket.set_write_timeout(self.time_left()?)?;
-        self.socket.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
