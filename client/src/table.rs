@@ -1,4 +1,6 @@
 //! Aligns the columns of plain-text tables.
+//!
+//! `tabwriter` aligns all columns alike, but these tables have text on the left and numbers on the right.
 
 use std::ops::Range;
 
@@ -9,12 +11,25 @@ pub fn align<const COLUMNS: usize>(rows: &[[String; COLUMNS]], numeric: Range<us
     if rows.len() < 2 {
         return String::new();
     }
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; COLUMNS] = std::array::from_fn(width);
-    let pad = |(column, cell): (usize, &String)| match numeric.contains(&column) {
-        true => format!("{cell:>0$}", widths[column]),
-        false => format!("{cell:<0$}", widths[column]),
-    };
-    let line = |row: &[String; COLUMNS]| Vec::from_iter(row.iter().enumerate().map(pad)).join("  ");
-    rows.iter().map(|row| line(row).trim_end().to_owned() + "\n").collect()
+    let mut widths = [0; COLUMNS];
+    for row in rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    let mut table = String::new();
+    for row in rows {
+        let mut line = String::new();
+        for (column, cell) in row.iter().enumerate() {
+            let width = widths[column];
+            if numeric.contains(&column) {
+                line += &format!("{cell:>width$}  ");
+            } else {
+                line += &format!("{cell:<width$}  ");
+            }
+        }
+        table += line.trim_end();
+        table.push('\n');
+    }
+    table
 }

@@ -1,8 +1,8 @@
 //! The encoding of message bodies. Only this file names bincode, so that it is easy to replace. It is pinned
 //! to 2.0.1, because 3.0.0 is an empty tombstone.
 //!
-//! Decoding treats input as untrusted: it never panics, allocates at most [`ALLOCATED_BYTES_MAX`], and
-//! rejects trailing bytes.
+//! Decoding treats input as untrusted: it never panics, allocates at most 32 times [`DECODE_BYTES_MAX`],
+//! and rejects trailing bytes.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -11,12 +11,10 @@ use super::frame::FRAME_BYTES_MAX;
 
 /// The limit on the strings and numbers of a decoded value, equal to the largest frame. Numbers, lengths and
 /// enum tags count at their full width. The memory of lists and maps is not counted.
+///
+/// It still bounds that memory. A list grows only as its elements are decoded, and no element of the protocol's
+/// types takes more than 16 times what it counts towards this limit. Spare capacity can double that.
 pub const DECODE_BYTES_MAX: usize = FRAME_BYTES_MAX;
-
-/// The bound on the memory of a decoded value. A list grows only as its elements are decoded, and no element
-/// of the protocol's types takes more than 16 times what it counts towards [`DECODE_BYTES_MAX`]. Spare
-/// capacity can double that.
-pub const ALLOCATED_BYTES_MAX: usize = 32 * DECODE_BYTES_MAX;
 
 /// A body that does not decode to the type that its kind names.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -128,7 +126,7 @@ mod tests {
     fn lists_of_empty_elements_exceed_the_decode_limit_but_not_the_allocation_bound() {
         use crate::wire::txn::{TxnOp, TxnResult};
         for bytes in [densest(&TxnOp::Get { key: Vec::new() }), densest(&TxnResult::Value(None))] {
-            assert!(DECODE_BYTES_MAX < bytes && bytes <= ALLOCATED_BYTES_MAX, "{bytes}");
+            assert!(DECODE_BYTES_MAX < bytes && bytes <= 32 * DECODE_BYTES_MAX, "{bytes}");
         }
     }
 
