@@ -48,7 +48,7 @@ pub struct Got {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
     /// The new version.
-    pub made: Version,
+    pub created: Version,
     /// The version that it replaced; `None`: the key was absent.
     pub replaced: Option<Version>,
     /// The node that answered.
@@ -75,7 +75,7 @@ pub struct TxnAnswer {
     /// Whether all comparisons held, so that `then` ran rather than `otherwise`.
     pub succeeded: bool,
     /// The version of all its writes.
-    pub made: Version,
+    pub created: Version,
     /// The result of each operation in the executed branch.
     pub results: Vec<TxnResult>,
     /// The node that answered.
@@ -164,8 +164,8 @@ impl Client {
         let op = WriteOp::Txn(txn.to_bytes()?);
         let key = txn.keys().next().expect("an encodable transaction has a key");
         match self.write(key, &op)? {
-            (node, Reply::Txn { succeeded, made, results }) => {
-                Ok(TxnAnswer { succeeded, made, results, node })
+            (node, Reply::Txn { succeeded, created, results }) => {
+                Ok(TxnAnswer { succeeded, created, results, node })
             }
             _ => unreachable!("the reply's type matches the request"),
         }
@@ -302,7 +302,7 @@ pub fn welcome(address: &str, timeout: Duration) -> Result<Welcome, ClientError>
 
 fn written(node: NodeId, reply: &Reply) -> Written {
     match *reply {
-        Reply::Written { made, replaced } => Written { made, replaced, node },
+        Reply::Written { created, replaced } => Written { created, replaced, node },
         _ => unreachable!("the reply's type matches the request"),
     }
 }

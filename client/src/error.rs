@@ -165,7 +165,7 @@ impl LinkError {
                 HandshakeRefusal::Version { .. }
                 | HandshakeRefusal::Cluster { .. }
                 | HandshakeRefusal::Layout { .. }
-                | HandshakeRefusal::Founders { .. }
+                | HandshakeRefusal::InitialMembers { .. }
                 | HandshakeRefusal::Directory { .. }
                 | HandshakeRefusal::OtherUser => true,
                 HandshakeRefusal::Node { .. } | HandshakeRefusal::Full => false,

@@ -122,10 +122,10 @@ pub(crate) fn query_cluster(
 ) -> (Vec<NodeStatus>, BTreeMap<NodeId, String>) {
     let mut statuses: Vec<NodeStatus> = Vec::new();
     let mut reached_at = BTreeMap::new();
-    let mut asked = BTreeSet::new();
+    let mut contacted = BTreeSet::new();
     let mut addresses = endpoints.to_vec();
     for _ in 0..ROUNDS_MAX {
-        addresses.retain(|address| asked.insert(address.clone()));
+        addresses.retain(|address| contacted.insert(address.clone()));
         for (address, answer) in query_statuses(&addresses, timeout) {
             let Ok(status) = answer else { continue };
             // The address of a member that is down may belong to another cluster by now.

@@ -190,11 +190,11 @@ impl Topology {
         if !self.has_member(new) {
             self.join(&mut plan, CONTROLLER, new, Membership::Learner)?;
         }
-        self.change_data_groups(&mut plan, |this, plan, group| this.hand_over(plan, group, old, new))?;
+        self.change_data_groups(&mut plan, |this, plan, group| this.replace_member(plan, group, old, new))?;
         if self.groups[&CONTROLLER].voters.contains(&new) {
             self.leave_controller(&mut plan, old)?;
         } else {
-            self.hand_over(&mut plan, CONTROLLER, old, new)?;
+            self.replace_member(&mut plan, CONTROLLER, old, new)?;
         }
         Ok(plan)
     }
@@ -310,7 +310,13 @@ impl Topology {
         self.leave(plan, CONTROLLER, node)
     }
 
-    fn hand_over(&mut self, plan: &mut Plan, id: GroupId, old: NodeId, new: NodeId) -> Result<(), Refusal> {
+    fn replace_member(
+        &mut self,
+        plan: &mut Plan,
+        id: GroupId,
+        old: NodeId,
+        new: NodeId,
+    ) -> Result<(), Refusal> {
         let group = &self.groups[&id];
         match (group.membership(old), group.membership(new)) {
             (Some(Membership::Voter), Some(Membership::Voter)) => {

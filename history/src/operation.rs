@@ -218,14 +218,14 @@ pub struct Claim(Option<Box<Versions>>);
 impl Claim {
     /// Returns the claim of a write: the version that it created and the one that it replaced.
     #[must_use]
-    pub fn made(made: Option<Version>, replaced: Option<Version>) -> Self {
-        Versions { made, replaced, seen: None }.into()
+    pub fn created(created: Option<Version>, replaced: Option<Version>) -> Self {
+        Versions { created, replaced, seen: None }.into()
     }
 
     /// Returns the claim of a read or a failed compare-and-set: the version that it observed.
     #[must_use]
     pub fn seen(seen: Option<Version>) -> Self {
-        Versions { made: None, replaced: None, seen }.into()
+        Versions { created: None, replaced: None, seen }.into()
     }
 }
 
@@ -253,15 +253,16 @@ impl Deref for Claim {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Versions {
     /// The version that this write created.
-    pub made: Option<Version>,
-    /// The version that this write replaced. If `made` is set, `None` means that the key was absent.
+    #[serde(rename = "made")]
+    pub created: Option<Version>,
+    /// The version that this write replaced. If `created` is set, `None` means that the key was absent.
     pub replaced: Option<Version>,
     /// The version that a read or a failed compare-and-set observed, or `None` if the key was absent.
     pub seen: Option<Version>,
 }
 
 impl Versions {
-    const NONE: Versions = Versions { made: None, replaced: None, seen: None };
+    const NONE: Versions = Versions { created: None, replaced: None, seen: None };
 }
 
 /// The outcome of an operation.

@@ -118,7 +118,7 @@ const PART_BYTES: usize = 2 << 20;
 /// Checks a file of 100 keys, with only a few of them in memory at a time.
 fn check_in_parts(path: &Path, events: u64) {
     let start = Instant::now();
-    let options = SplitOptions { path, format: None, part_bytes: PART_BYTES, look: &mut |_, _, _| true };
+    let options = SplitOptions { path, format: None, part_bytes: PART_BYTES, filter: &mut |_, _, _| true };
     let parts = Parts::of(options).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(parts.operations as u64, events / 2);
     let split_time = start.elapsed();

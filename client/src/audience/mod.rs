@@ -32,7 +32,7 @@ pub enum Audience {
 
 /// Why a connection is not the owner's.
 #[derive(Debug, thiserror::Error)]
-pub enum Stranger {
+pub enum AdmitError {
     /// Another user has made it.
     #[error("it belongs to user {0}")]
     User(u32),
@@ -59,13 +59,13 @@ impl Audience {
     ///
     /// # Errors
     /// If it must not be served.
-    pub fn admit(self, connection: impl AsFd) -> Result<(), Stranger> {
+    pub fn admit(self, connection: impl AsFd) -> Result<(), AdmitError> {
         if self == Audience::Anyone {
             return Ok(());
         }
-        let peer = PeerSocket::of(connection.as_fd())?.ok_or(Stranger::Gone)?;
+        let peer = PeerSocket::of(connection.as_fd())?.ok_or(AdmitError::Gone)?;
         let is_owner = peer.user == geteuid().as_raw() && (!is_ambiguous(peer.user) || is_ours(peer.inode));
-        if is_owner || peer.user == 0 { Ok(()) } else { Err(Stranger::User(peer.user)) }
+        if is_owner || peer.user == 0 { Ok(()) } else { Err(AdmitError::User(peer.user)) }
     }
 }
 

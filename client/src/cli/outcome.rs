@@ -75,7 +75,7 @@ impl<'a> Printer<'a> {
         };
         if self.json {
             let mut line = line(command, "done", key);
-            line.insert("made".into(), json!(written.made.to_string()));
+            line.insert("made".into(), json!(written.created.to_string()));
             line.insert("replaced".into(), json!(written.replaced.map(|version| version.to_string())));
             line.insert("node".into(), json!(written.node.to_string()));
             return self.line(&line, Exit::Done);
@@ -84,7 +84,7 @@ impl<'a> Printer<'a> {
             Some(version) => format!("replaced {version}"),
             None => "the key was absent".to_owned(),
         };
-        self.result(format!("version {}, {replaced}\n", written.made).as_bytes(), Exit::Done)
+        self.result(format!("version {}, {replaced}\n", written.created).as_bytes(), Exit::Done)
     }
 
     /// Reports a write that may have been subject to a comparison.

@@ -409,8 +409,8 @@ impl<'a, 'p> AdminContext<'a, 'p> {
             survey.topology.groups.get(id).is_none_or(|group| group.state == GroupState::Active)
         });
         if to_leave.is_empty() {
-            let made = AdminChange::Leave(groups.iter().copied().collect());
-            return self.wait(survey.configuration.number, &made, no_wait);
+            let leave = AdminChange::Leave(groups.iter().copied().collect());
+            return self.wait(survey.configuration.number, &leave, no_wait);
         }
         self.change(&AdminChange::Leave(to_leave), no_wait)
     }

@@ -212,7 +212,7 @@ fn row(endpoint: &str, status: &NodeStatus, group: &GroupStatus) -> [String; HEA
 
 /// The role column, such as `follower, quiesced` or `follower, 3 to be repaired`.
 fn describe_role(group: &GroupStatus) -> String {
-    let quiesced = if group.at_rest { ", quiesced" } else { "" };
+    let quiesced = if group.is_quiesced { ", quiesced" } else { "" };
     let repair = if group.lost > 0 { format!(", {} to be repaired", group.lost) } else { String::new() };
     let moves: Vec<String> = group.moves.iter().map(describe_move).collect();
     let moves = if moves.is_empty() { String::new() } else { format!(", {}", moves.join(" ")) };
@@ -265,7 +265,7 @@ fn json_of_group(group: &GroupStatus) -> Value {
     json!({
         "group": group.group.to_string(),
         "role": role(group.role),
-        "at_rest": group.at_rest,
+        "at_rest": group.is_quiesced,
         "lost": group.lost,
         "term": group.term,
         "leader": group.leader.map(|leader| leader.to_string()),

@@ -55,13 +55,13 @@ fn print_result(txn: &Txn, answer: &TxnAnswer, printer: &mut Printer<'_>) -> Exi
     let done = txn.branch(answer.succeeded).iter().zip(&answer.results);
     if printer.json {
         let mut line = line_without_key("txn", if answer.succeeded { "done" } else { "differs" });
-        line.insert("made".into(), json!(answer.made.to_string()));
+        line.insert("made".into(), json!(answer.created.to_string()));
         line.insert("results".into(), done.map(|(op, result)| as_json(op, result)).collect());
         line.insert("node".into(), json!(answer.node.to_string()));
         return printer.line(&line, exit);
     }
     let list = if answer.succeeded { "then" } else { "else" };
-    let mut text = format!("{list}, version {}\n", answer.made);
+    let mut text = format!("{list}, version {}\n", answer.created);
     for (op, result) in done {
         text += &describe_result(op, result);
         text.push('\n');

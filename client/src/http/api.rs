@@ -209,11 +209,11 @@ fn put(client: &mut Client, key: &[u8], request: &Request, conditions: &Conditio
         None => client.put(key, value).map(CasAnswer::Done),
     };
     // The tag of a response to PUT claims that the body is the whole value (RFC 9110 §9.3.4).
-    let made = match &outcome {
-        Ok(CasAnswer::Done(written)) if !appends => Some(written.made),
+    let created = match &outcome {
+        Ok(CasAnswer::Done(written)) if !appends => Some(written.created),
         Ok(_) | Err(_) => None,
     };
-    Ok(report_write(command, key, outcome).tagged(made))
+    Ok(report_write(command, key, outcome).tagged(created))
 }
 
 fn delete(client: &mut Client, key: &[u8], conditions: &Conditions) -> Response {
@@ -240,9 +240,9 @@ fn write_if(
     let value = expected.map(|value| (Relation::Equal, Operand::Value(value.map(<[u8]>::to_vec))));
     let compares = versions.chain(value).map(|(relation, with)| Compare { key: key.clone(), relation, with });
     let txn = Txn { compares: compares.collect(), then: vec![op], otherwise: vec![TxnOp::Get { key }] };
-    let TxnAnswer { made, mut results, node, .. } = client.txn(&txn)?;
+    let TxnAnswer { created, mut results, node, .. } = client.txn(&txn)?;
     match results.pop() {
-        Some(TxnResult::Written { replaced }) => Ok(CasAnswer::Done(Written { made, replaced, node })),
+        Some(TxnResult::Written { replaced }) => Ok(CasAnswer::Done(Written { created, replaced, node })),
         Some(TxnResult::Value(found)) => Ok(CasAnswer::Failed { found, node }),
         None => unreachable!("each branch has one operation"),
     }

@@ -133,7 +133,7 @@ impl Fixture {
 }
 
 fn written(index: u64) -> Reply {
-    Reply::Written { made: Version { epoch: 1, index }, replaced: None }
+    Reply::Written { created: Version { epoch: 1, index }, replaced: None }
 }
 
 fn opened(id: u64) -> Reply {

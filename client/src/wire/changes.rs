@@ -20,13 +20,13 @@ use super::ids::{ShardId, Version, shard_of, shard_of_prefix};
 /// of a client's backpressure threshold.
 pub const CHANGES_BYTES_MAX: usize = 256 << 10;
 
-/// A position in a shard's changes: after all earlier versions and after `told` changes of this one.
+/// A position in a shard's changes: after all earlier versions and after `delivered` changes of this one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Mark {
     /// The version.
     pub version: Version,
     /// The number of its changes, or [`Mark::ALL`].
-    pub told: u32,
+    pub delivered: u32,
 }
 
 impl Mark {
@@ -39,7 +39,7 @@ impl Mark {
     /// After all changes of this version, and of those before it.
     #[must_use]
     pub const fn after(version: Version) -> Mark {
-        Mark { version, told: Mark::ALL }
+        Mark { version, delivered: Mark::ALL }
     }
 }
 
@@ -51,7 +51,7 @@ impl Default for Mark {
 
 impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.told {
+        match self.delivered {
             Mark::ALL => write!(f, "{}", self.version),
             count => write!(f, "{}+{count}", self.version),
         }
@@ -82,7 +82,7 @@ impl FromStr for Mark {
             let (epoch, index) = version.split_once('.')?;
             Some(Mark {
                 version: Version { epoch: epoch.parse().ok()?, index: index.parse().ok()? },
-                told: count,
+                delivered: count,
             })
         };
         read().ok_or_else(|| MarkError(text.to_owned()))
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     fn mark(epoch: u64, index: u64, count: u32) -> Mark {
-        Mark { version: Version { epoch, index }, told: count }
+        Mark { version: Version { epoch, index }, delivered: count }
     }
 
     #[test]

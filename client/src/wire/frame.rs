@@ -51,7 +51,8 @@ pub enum Kind {
     Heartbeats = 44,
     /// Coalesced replies to them.
     HeartbeatReplies = 45,
-    /// A node-level heartbeat for all quiesced groups. The header's group is 0.
+    /// A node-level heartbeat for all quiesced groups. The header's group is 0. Schedules and stored runs
+    /// name the kinds of messages as they are spelled here.
     Beat = 46,
     /// A request for entries lost to corruption.
     Fetch = 47,

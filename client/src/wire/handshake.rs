@@ -31,14 +31,21 @@ pub struct Hello {
     /// A peer's own `IP:PORT`, so that a node that does not know it yet can reply.
     pub address: Option<String>,
     /// A peer's initial members, by ascending id; empty if it joined later.
-    pub founders: Vec<NodeId>,
+    pub initial_members: Vec<NodeId>,
 }
 
 impl Hello {
     /// A hello of this build.
     #[must_use]
     pub fn new(cluster: Option<ClusterId>, role: Role) -> Self {
-        Hello { magic: MAGIC, version: PROTOCOL_VERSION, cluster, role, address: None, founders: Vec::new() }
+        Hello {
+            magic: MAGIC,
+            version: PROTOCOL_VERSION,
+            cluster,
+            role,
+            address: None,
+            initial_members: Vec::new(),
+        }
     }
 }
 
@@ -144,7 +151,7 @@ pub enum Refusal {
     },
     /// The initial members differ, so the two nodes would bootstrap conflicting logs.
     #[error("was bootstrapped with initial members {}, which differ from this node's", names(.ours))]
-    Founders {
+    InitialMembers {
         /// The first members that the node knows.
         ours: Vec<NodeId>,
     },

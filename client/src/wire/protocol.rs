@@ -200,7 +200,7 @@ pub enum Reply {
     /// To [`RequestBody::Write`]: done.
     Written {
         /// The version that this write made.
-        made: Version,
+        created: Version,
         /// The version that it replaced; `None`: the key was absent.
         replaced: Option<Version>,
     },
@@ -233,7 +233,7 @@ pub enum Reply {
         /// Whether all comparisons held.
         succeeded: bool,
         /// The version of all its writes.
-        made: Version,
+        created: Version,
         /// The result of each operation in the executed branch.
         results: Vec<TxnResult>,
     },
@@ -402,7 +402,7 @@ pub struct GroupStatus {
     /// The leader, if known.
     pub leader: Option<NodeId>,
     /// Whether the group is quiesced.
-    pub at_rest: bool,
+    pub is_quiesced: bool,
     /// Corrupt entries not yet repaired. A corrupt snapshot counts as one.
     pub lost: u64,
     /// Highest index known to be committed.

@@ -112,7 +112,7 @@ pub enum Cause {
     /// The cluster was created.
     Created,
     /// An administrator asked for it.
-    Asked {
+    Requested {
         /// The command's id.
         command: CommandId,
         /// The requested change.

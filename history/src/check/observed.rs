@@ -62,7 +62,7 @@ fn reveals_state(operation: &Operation) -> bool {
         (None, _) => false,
         _ if operation.claim().is_some_and(|claim| *claim != Claim::default()) => true,
         (Some(Answer::Txn(ret)), Call::Txn(txn)) => {
-            !txn.compares.is_empty() || ret.told.iter().any(|result| *result != OpResult::Made(None))
+            !txn.compares.is_empty() || ret.results.iter().any(|result| *result != OpResult::Created(None))
         }
         (Some(answer), _) => *answer != Answer::Done,
     }

@@ -56,7 +56,7 @@ pub struct SplitOptions<'a> {
     /// The memory limit for one part.
     pub part_bytes: usize,
     /// A filter that sees each call before it is written. The operation is dropped if it returns `false`.
-    pub look: &'a mut dyn FnMut(OpId, &str, &Call) -> bool,
+    pub filter: &'a mut dyn FnMut(OpId, &str, &Call) -> bool,
 }
 
 /// Estimates the memory that a history needs, from the size of its file.
@@ -79,7 +79,7 @@ impl Parts {
     /// [`FormatError`] if the file is invalid, as when loading it into memory, or if a part cannot be
     /// written.
     pub fn of(options: SplitOptions<'_>) -> Result<Parts, FormatError> {
-        let SplitOptions { path, format, part_bytes, look: filter } = options;
+        let SplitOptions { path, format, part_bytes, filter } = options;
         Parts::of_input(&Input::new(path, format), part_bytes, filter)
     }
 
@@ -271,7 +271,7 @@ fn bytes_of(event: &Event) -> usize {
         Event::Return { outcome, .. } => match outcome {
             Outcome::Ok(Answer::Value(value) | Answer::CasFailed(value), _) => text(value.as_ref()),
             Outcome::Ok(Answer::Done | Answer::CasDone | Answer::CasFailedAbsent, _) => 0,
-            Outcome::Ok(Answer::Txn(ret), _) => ret.told.len() * TXN_PART_BYTES,
+            Outcome::Ok(Answer::Txn(ret), _) => ret.results.len() * TXN_PART_BYTES,
             Outcome::Failed(reason) | Outcome::Unknown(reason) => reason.len() + TEXT_BYTES,
         },
     }

@@ -99,10 +99,10 @@ enum Known {
 }
 
 impl Known {
-    /// Returns what is known after another write, which reported the version `made`.
-    fn then(self, made: Option<Version>) -> Known {
-        match (made, self) {
-            (Some(made), _) => Known::Exactly(made),
+    /// Returns what is known after another write, which reported the version `created`.
+    fn then(self, created: Option<Version>) -> Known {
+        match (created, self) {
+            (Some(created), _) => Known::Exactly(created),
             (None, Known::Exactly(before) | Known::Newer(before)) => Known::Newer(before),
             (None, Known::Nothing) => Known::Nothing,
         }
@@ -127,15 +127,15 @@ impl<'a> TagState<'a> {
             }
         });
         let ops = if holds { &txn.then } else { &txn.or_else };
-        if ret.is_some_and(|ret| ret.succeeded != holds || ret.told.len() != ops.len()) {
+        if ret.is_some_and(|ret| ret.succeeded != holds || ret.results.len() != ops.len()) {
             return false;
         }
-        ops.iter().enumerate().all(|(at, op)| self.apply(op, ret.map(|ret| &ret.told[at])))
+        ops.iter().enumerate().all(|(at, op)| self.apply(op, ret.map(|ret| &ret.results[at])))
     }
 
     fn apply(&mut self, op: &'a TxnOp<Value, Value>, result: Option<&OpResult<Value>>) -> bool {
-        let made = match result {
-            Some(OpResult::Made(version)) => *version,
+        let created = match result {
+            Some(OpResult::Created(version)) => *version,
             Some(OpResult::Value(_)) | None => None,
         };
         let is_read = matches!(op, TxnOp::Get(_));
@@ -156,17 +156,17 @@ impl<'a> TagState<'a> {
                     **seen == **value && is_consistent
                 }
                 (Some(OpResult::Value(seen)), current) => seen.is_none() && current.is_none(),
-                (Some(OpResult::Made(_)) | None, _) => result.is_none(),
+                (Some(OpResult::Created(_)) | None, _) => result.is_none(),
             },
             TxnOp::Put(key, new) => {
                 let before = self.0.get(&**key).map_or(Known::Nothing, |(_, known)| *known);
-                self.0.insert(key, (new.to_string(), before.then(made)));
+                self.0.insert(key, (new.to_string(), before.then(created)));
                 true
             }
             TxnOp::Append(key, tail) => {
                 let (value, known) = self.0.entry(key).or_insert_with(|| (String::new(), Known::Nothing));
                 value.push_str(tail);
-                *known = known.then(made);
+                *known = known.then(created);
                 true
             }
             TxnOp::Delete(key) => {

@@ -77,17 +77,17 @@ impl<'a> Chain<'a> {
     fn of(operations: &[&'a Operation]) -> Self {
         let mut chain = Chain { writes: Vec::new(), reads: Vec::new(), unclaimed: Vec::new() };
         for &operation in operations {
-            let Versions { made, seen, .. } = claims(operation);
+            let Versions { created, seen, .. } = claims(operation);
             let fails = matches!(operation.answer(), Some(Answer::CasFailed(_) | Answer::CasFailedAbsent));
             if matches!(operation.call, Call::Read) || fails {
                 chain.reads.extend(seen.map(|seen| (seen, operation)));
-            } else if let Some(made) = made {
-                chain.writes.push((made, operation));
+            } else if let Some(created) = created {
+                chain.writes.push((created, operation));
             } else if !operation.is_failed() {
                 chain.unclaimed.push(operation);
             }
         }
-        chain.writes.sort_by_key(|&(made, operation)| (made, operation.id));
+        chain.writes.sort_by_key(|&(created, operation)| (created, operation.id));
         chain.reads.sort_by_key(|&(_, operation)| (operation.invoked_ns, operation.id));
         chain
     }
@@ -106,10 +106,10 @@ fn claims(operation: &Operation) -> Versions {
 
 /// Finds writes that replaced a version not older than their own.
 fn replaced_newer<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
-    let broken = chain.writes.iter().filter_map(|&(made, write)| {
-        let replaced = claims(write).replaced.filter(|&replaced| replaced >= made)?;
+    let broken = chain.writes.iter().filter_map(|&(created, write)| {
+        let replaced = claims(write).replaced.filter(|&replaced| replaced >= created)?;
         let sentence = format!(
-            "{} created version {made}, which is not newer than the version {replaced} that it replaced",
+            "{} created version {created}, which is not newer than the version {replaced} that it replaced",
             describe_call(write)
         );
         Some((write, Vec::new(), sentence))
@@ -121,10 +121,10 @@ fn replaced_newer<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
 fn duplicate_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let pairs = chain.writes.windows(2).filter(|pair| pair[0].0 == pair[1].0);
     let violations = pairs.map(|pair| {
-        let [(made, write), (_, next)] = [pair[0], pair[1]];
+        let [(created, write), (_, next)] = [pair[0], pair[1]];
         let excerpts = Excerpts::of(&[write, next]);
         let sentence = format!(
-            "{} and {} both created version {made}",
+            "{} and {} both created version {created}",
             excerpts.describe_call(write),
             excerpts.describe_call(next)
         );
@@ -137,14 +137,14 @@ fn duplicate_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
 fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let mut broken = Vec::new();
     for pair in chain.writes.windows(2) {
-        let [(made, write), (next_made, next)] = [pair[0], pair[1]];
-        if made == next_made {
+        let [(created, write), (next_created, next)] = [pair[0], pair[1]];
+        if created == next_created {
             continue;
         }
         let is_delete = matches!(write.call, Call::Delete);
         let replaced = claims(next).replaced;
         let sibling = match replaced {
-            Some(replaced) if replaced < made => {
+            Some(replaced) if replaced < created => {
                 let mut others = chain.writes.iter().map(|&(_, other)| other);
                 others.find(|other| other.id != next.id && claims(other).replaced == Some(replaced))
             }
@@ -160,7 +160,7 @@ fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
             (None, _) => "found the key absent".to_owned(),
         };
         let sentence = format!(
-            "{} was acknowledged as version {made}, but {}, which created version {next_made}, {found}",
+            "{} was acknowledged as version {created}, but {}, which created version {next_created}, {found}",
             excerpts.describe_call(write),
             excerpts.describe_call(next),
         );
@@ -171,12 +171,13 @@ fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
 
 /// Finds replaced or observed versions that no write can have created.
 fn unknown_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
-    let is_made = |version: Version| chain.writes.binary_search_by_key(&version, |&(made, _)| made).is_ok();
-    let can_be_made =
+    let is_created =
+        |version: Version| chain.writes.binary_search_by_key(&version, |&(created, _)| created).is_ok();
+    let can_be_created =
         |by: &Operation| chain.unclaimed.iter().any(|write| Some(write.invoked_ns) <= by.answered_ns());
     let replaced = chain.writes.iter().filter_map(|&(_, write)| Some((claims(write).replaced?, write, true)));
     let named = replaced.chain(chain.reads.iter().map(|&(seen, read)| (seen, read, false)));
-    let unknown = named.filter(|(version, by, _)| !is_made(*version) && !can_be_made(by));
+    let unknown = named.filter(|(version, by, _)| !is_created(*version) && !can_be_created(by));
     let violations = unknown.map(|(version, by, is_write)| {
         let clause = if is_write {
             format!("{} replaced", describe_call(by))
@@ -190,10 +191,10 @@ fn unknown_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
 
 /// Finds reads whose value differs from that of the write, or of another read, of the same version.
 fn value_mismatch<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
-    let made: HashMap<Version, &Operation> = chain.writes.iter().copied().collect();
+    let created: HashMap<Version, &Operation> = chain.writes.iter().copied().collect();
     let mut first: HashMap<Version, &Operation> = HashMap::new();
     let broken = chain.reads.iter().filter_map(|&(seen, read)| {
-        let Some(&write) = made.get(&seen) else {
+        let Some(&write) = created.get(&seen) else {
             let value = observed(read)?;
             let other = *first.entry(seen).or_insert(read);
             return (observed(other) != Some(value)).then(|| {
@@ -223,18 +224,18 @@ fn value_mismatch<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
 fn stale_reads<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     // For each write, the earliest acknowledgement of its version or a newer one.
     let mut first_from: Vec<(u64, Version, &Operation)> = Vec::with_capacity(chain.writes.len());
-    for &(made, write) in chain.writes.iter().rev() {
-        let own = (write.answered_ns().unwrap_or(u64::MAX), made, write);
+    for &(created, write) in chain.writes.iter().rev() {
+        let own = (write.answered_ns().unwrap_or(u64::MAX), created, write);
         first_from.push(first_from.last().copied().filter(|&(ns, ..)| ns <= own.0).unwrap_or(own));
     }
     first_from.reverse();
     let broken = chain.reads.iter().filter_map(|&(seen, read)| {
-        let newer = chain.writes.partition_point(|&(made, _)| made <= seen);
-        let &(acknowledged_ns, made, write) = first_from.get(newer)?;
+        let newer = chain.writes.partition_point(|&(created, _)| created <= seen);
+        let &(acknowledged_ns, created, write) = first_from.get(newer)?;
         let late_ns = read.invoked_ns.checked_sub(acknowledged_ns).filter(|&late_ns| late_ns > 0)?;
         let excerpts = Excerpts::of(&[read, write]);
         let sentence = format!(
-            "{} as version {seen}, {} after version {made} ({}) had been acknowledged to {}",
+            "{} as version {seen}, {} after version {created} ({}) had been acknowledged to {}",
             excerpts.describe_observation(read),
             span(late_ns),
             content(write, &excerpts),
@@ -259,7 +260,7 @@ fn read_regressions<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
 /// Finds both kinds of version regression, each with whether the operation is a write.
 fn regressions<'a>(chain: &Chain<'a>) -> impl Iterator<Item = (Violation<'a>, bool)> + use<'a> {
     let claimed = || {
-        let writes = chain.writes.iter().map(|&(made, write)| (made, write, true));
+        let writes = chain.writes.iter().map(|&(created, write)| (created, write, true));
         writes.chain(chain.reads.iter().map(|&(seen, read)| (seen, read, false)))
     };
     let mut returns: Vec<(u64, Version, &Operation)> = claimed()

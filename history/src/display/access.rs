@@ -127,10 +127,10 @@ fn of_transaction(op: &Operation, txn: &KeyTxn) -> Vec<Access> {
     let name = |key: &Value| format!("{}{key}", op.key);
     let mut all = Vec::new();
     if let Some(Answer::Txn(ret)) = op.answer() {
-        for (part, result) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
+        for (part, result) in txn.branch(ret.succeeded).iter().zip(&ret.results) {
             let (kind, value) = match (part, result) {
                 (TxnOp::Get(_), OpResult::Value(seen)) => (AccessKind::Read, seen.as_ref().map(|it| &it.0)),
-                (TxnOp::Get(_), OpResult::Made(_)) => continue,
+                (TxnOp::Get(_), OpResult::Created(_)) => continue,
                 (TxnOp::Put(_, value), _) => (AccessKind::Write, Some(value)),
                 (TxnOp::Delete(_), _) => (AccessKind::Write, None),
                 (TxnOp::Append(_, tail), _) => (AccessKind::Update, Some(tail)),

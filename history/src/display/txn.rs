@@ -67,9 +67,9 @@ pub(crate) fn values<'a>(txn: &'a KeyTxn, answer: Option<&'a Answer>) -> Vec<&'a
 }
 
 fn values_read(ret: &KeyTxnRet) -> impl Iterator<Item = &str> {
-    ret.told.iter().filter_map(|result| match result {
+    ret.results.iter().filter_map(|result| match result {
         OpResult::Value(seen) => seen.as_ref().map(|(value, _)| value.as_str()),
-        OpResult::Made(_) => None,
+        OpResult::Created(_) => None,
     })
 }
 
@@ -80,12 +80,12 @@ pub(crate) fn state(key: &Value, value: Option<&Value>, excerpts: &Excerpts<'_>)
 
 /// Lists the keys that a transaction read, with their values.
 fn describe_reads(txn: &KeyTxn, ret: &KeyTxnRet, excerpts: &Excerpts<'_>) -> String {
-    let reads = txn.branch(ret.succeeded).iter().zip(&ret.told).filter_map(|(op, result)| match result {
+    let reads = txn.branch(ret.succeeded).iter().zip(&ret.results).filter_map(|(op, result)| match result {
         OpResult::Value(seen) => {
             let value = excerpts.shown(seen.as_ref().map(|(value, _)| value.as_str()));
             Some((op.key(), format!("{} = {value}", op.key())))
         }
-        OpResult::Made(_) => None,
+        OpResult::Created(_) => None,
     });
     listed(reads, excerpts)
 }

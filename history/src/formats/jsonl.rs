@@ -328,8 +328,8 @@ struct ReturnLine {
     failed: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     unknown: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    made: Option<Version>,
+    #[serde(rename = "made", skip_serializing_if = "Option::is_none")]
+    created: Option<Version>,
     #[serde(skip_serializing_if = "Option::is_none")]
     replaced: Option<Version>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -360,14 +360,14 @@ pub(crate) fn line_of(event: &Event) -> Vec<u8> {
                 Outcome::Failed(reason) => failed = Some(reason.clone()),
                 Outcome::Unknown(reason) => unknown = Some(reason.clone()),
             }
-            let Versions { made, replaced, seen } = claim;
+            let Versions { created, replaced, seen } = claim;
             let return_ = ReturnLine {
                 op: op.0,
                 time_ns: *time_ns,
                 ok,
                 failed,
                 unknown,
-                made,
+                created,
                 replaced,
                 seen,
                 node: node.as_deref().map(str::to_owned),
@@ -455,7 +455,7 @@ fn event_of(line: Line) -> Result<Event, &'static str> {
             time_ns: invoke.time_ns,
         }),
         (None, Some(line)) => {
-            let claim = Versions { made: line.made, replaced: line.replaced, seen: line.seen };
+            let claim = Versions { created: line.created, replaced: line.replaced, seen: line.seen };
             let outcome = match (line.ok, line.failed, line.unknown) {
                 (Some(answer), None, None) => Outcome::Ok(answer, claim.into()),
                 (None, Some(reason), None) => Outcome::Failed(reason),

@@ -118,7 +118,7 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
 pub struct ObservedStates<M> {
     /// The states that some operation observes, in ascending order. All states that lead to none of them are
     /// equivalent, and admit only quiet operations and those that rule out other states.
-    pub told: Vec<M>,
+    pub observed: Vec<M>,
     /// The subset that some result only rules out, in ascending order. Such a result is valid in every other
     /// state.
     pub denied: Vec<M>,

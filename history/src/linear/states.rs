@@ -82,7 +82,7 @@ impl<M: Model> States<M> {
             self.observed.as_ref().is_none_or(|observed| state.leads_to_any(to(observed)))
         };
         let (is_observable, is_denied) =
-            (leads(&|observed| &observed.told), leads(&|observed| &observed.denied));
+            (leads(&|observed| &observed.observed), leads(&|observed| &observed.denied));
         if !is_observable && let Some(unobservable) = self.unobservable {
             return unobservable;
         }

@@ -120,7 +120,7 @@ impl Model for KeyModel {
             values.dedup();
             values.into_iter().map(|value| KeyModel { value: value.clone() }).collect()
         };
-        Some(ObservedStates { told: ascending(observed), denied: ascending(denied) })
+        Some(ObservedStates { observed: ascending(observed), denied: ascending(denied) })
     }
 
     /// Until the next write or delete, a value can only be extended. An absent key can take any value.

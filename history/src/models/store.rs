@@ -20,7 +20,7 @@ pub struct Store<K: Ord, V> {
     keys: BTreeMap<K, Cell<V>>,
     /// The number of versions that [`SequentialSpec::invoke`] has generated. The checker takes versions from
     /// results instead.
-    made: u64,
+    created: u64,
 }
 
 /// A value and, if a result reported it, its version.
@@ -86,11 +86,11 @@ pub enum Test<V> {
 pub enum TxnOp<K, V> {
     /// Reads the key. Returns [`OpResult::Value`].
     Get(K),
-    /// Sets the key. Returns [`OpResult::Made`].
+    /// Sets the key. Returns [`OpResult::Created`].
     Put(K, V),
-    /// Appends to the value; an absent key counts as empty. Returns [`OpResult::Made`].
+    /// Appends to the value; an absent key counts as empty. Returns [`OpResult::Created`].
     Append(K, V),
-    /// Removes the key if it exists. Returns [`OpResult::Made`] without a version.
+    /// Removes the key if it exists. Returns [`OpResult::Created`] without a version.
     Delete(K),
 }
 
@@ -101,7 +101,8 @@ pub struct TxnRet<V> {
     /// Whether the guards held, so that `then` ran rather than `or_else`.
     pub succeeded: bool,
     /// The result of each operation, in order.
-    pub told: Vec<OpResult<V>>,
+    #[serde(rename = "told")]
+    pub results: Vec<OpResult<V>>,
 }
 
 /// The outcome of an operation.
@@ -111,7 +112,8 @@ pub enum OpResult<V> {
     /// The value and, if the store reports it, its version; `None` if the key is absent.
     Value(Option<(V, Option<Version>)>),
     /// The version that the write created, if the store reports it.
-    Made(Option<Version>),
+    #[serde(rename = "made")]
+    Created(Option<Version>),
 }
 
 /// A value that supports appends.
@@ -166,7 +168,7 @@ impl<K, V> Txn<K, V> {
         let fits = |(op, result): (&TxnOp<K, V>, &OpResult<V>)| {
             matches!(op, TxnOp::Get(_)) == matches!(result, OpResult::Value(_))
         };
-        ops.len() == ret.told.len() && ops.iter().zip(&ret.told).all(fits)
+        ops.len() == ret.results.len() && ops.iter().zip(&ret.results).all(fits)
     }
 
     /// Returns the keys in the guards and in both branches.
@@ -195,7 +197,7 @@ impl<K, V> TxnOp<K, V> {
 
 impl<K: Ord, V> Default for Store<K, V> {
     fn default() -> Self {
-        Store { keys: BTreeMap::new(), made: 0 }
+        Store { keys: BTreeMap::new(), created: 0 }
     }
 }
 
@@ -220,8 +222,8 @@ impl<K: Ord + Clone, V: Clone + Eq + Appendable> Store<K, V> {
     }
 
     fn next_version(&mut self) -> Option<Version> {
-        self.made += 1;
-        Some(Version { epoch: 0, index: self.made })
+        self.created += 1;
+        Some(Version { epoch: 0, index: self.created })
     }
 
     fn put(&mut self, key: &K, value: &V, version: Option<Version>) {
@@ -246,19 +248,19 @@ impl<K: Ord + Clone, V: Clone + Eq + Appendable> Store<K, V> {
                 }
                 (None, Some(_)) | (Some(_), None) => false,
             },
-            (TxnOp::Put(key, value), OpResult::Made(version)) => {
+            (TxnOp::Put(key, value), OpResult::Created(version)) => {
                 self.put(key, value, *version);
                 true
             }
-            (TxnOp::Append(key, tail), OpResult::Made(version)) => {
+            (TxnOp::Append(key, tail), OpResult::Created(version)) => {
                 self.append(key, tail, *version);
                 true
             }
-            (TxnOp::Delete(key), OpResult::Made(_)) => {
+            (TxnOp::Delete(key), OpResult::Created(_)) => {
                 self.keys.remove(key);
                 true
             }
-            (TxnOp::Get(_), OpResult::Made(_))
+            (TxnOp::Get(_), OpResult::Created(_))
             | (TxnOp::Put(..) | TxnOp::Append(..) | TxnOp::Delete(_), OpResult::Value(_)) => false,
         }
     }
@@ -278,28 +280,28 @@ impl<K: Ord + Clone + Debug, V: Clone + Eq + Appendable + Debug> SequentialSpec 
             TxnOp::Put(key, value) => {
                 let version = self.next_version();
                 self.put(key, value, version);
-                OpResult::Made(version)
+                OpResult::Created(version)
             }
             TxnOp::Append(key, tail) => {
                 let version = self.next_version();
                 self.append(key, tail, version);
-                OpResult::Made(version)
+                OpResult::Created(version)
             }
             TxnOp::Delete(key) => {
                 self.keys.remove(key);
-                OpResult::Made(None)
+                OpResult::Created(None)
             }
         });
         let results = results.collect();
-        TxnRet { succeeded, told: results }
+        TxnRet { succeeded, results }
     }
 
     /// Whether the result is valid for a store that chose the reported versions.
     fn is_valid_step(&mut self, txn: &Txn<K, V>, ret: &TxnRet<V>) -> bool {
         let ops = txn.branch(ret.succeeded);
         self.succeeds(txn) == ret.succeeded
-            && ops.len() == ret.told.len()
-            && ops.iter().zip(&ret.told).all(|(op, result)| self.apply(op, result))
+            && ops.len() == ret.results.len()
+            && ops.iter().zip(&ret.results).all(|(op, result)| self.apply(op, result))
     }
 }
 
@@ -337,7 +339,7 @@ where
             Some(ret) => {
                 let has_version =
                     |result: &OpResult<V>| matches!(result, OpResult::Value(Some((_, Some(_)))));
-                reads(txn.branch(ret.succeeded)) && !ret.told.iter().any(has_version)
+                reads(txn.branch(ret.succeeded)) && !ret.results.iter().any(has_version)
             }
             None => reads(&txn.then) && reads(&txn.or_else),
         }
@@ -411,7 +413,7 @@ mod tests {
     }
 
     fn done(succeeded: bool, results: Vec<OpResult<u32>>) -> TxnRet<u32> {
-        TxnRet { succeeded, told: results }
+        TxnRet { succeeded, results }
     }
 
     #[test]
@@ -424,10 +426,10 @@ mod tests {
         );
         let first = store.invoke(&swap);
         let one = Version { epoch: 0, index: 1 };
-        assert_eq!((first.succeeded, &first.told[2]), (true, &OpResult::Value(Some((1, Some(one))))));
+        assert_eq!((first.succeeded, &first.results[2]), (true, &OpResult::Value(Some((1, Some(one))))));
         let second = store.invoke(&swap);
         let grown = OpResult::Value(Some((5, Some(Version { epoch: 0, index: 3 }))));
-        assert_eq!((second.succeeded, &second.told[1], second.told.len()), (false, &grown, 3));
+        assert_eq!((second.succeeded, &second.results[1], second.results.len()), (false, &grown, 3));
         let third = store.invoke(&txn(vec![("a", Test::Is(None))], vec![], vec![Op::Get("a")]));
         assert_eq!(third, done(true, vec![]));
     }
@@ -439,7 +441,7 @@ mod tests {
         let check =
             |reported: Option<u64>, next: &[(Txn<&'static str, u32>, TxnRet<u32>)], expected: bool| {
                 let put = Txn::of(Op::Put("a", 1));
-                let ret = done(true, vec![OpResult::Made(reported.map(version))]);
+                let ret = done(true, vec![OpResult::Created(reported.map(version))]);
                 let mut state = Store::default().step(&put, reported.map(|_| &ret));
                 for (txn, ret) in next {
                     state = state.and_then(|state| state.step(txn, Some(ret)));

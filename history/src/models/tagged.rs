@@ -113,13 +113,13 @@ pub type Seen = Option<(Value, Option<Version>)>;
 pub(crate) fn before(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
     let mut written = Vec::new();
     let mut seen = BTreeMap::new();
-    for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
+    for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.results) {
         match result {
             OpResult::Value(value) if !written.contains(&op.key()) => {
                 seen.entry(op.key().clone()).or_insert_with(|| value.clone());
             }
             OpResult::Value(_) => {}
-            OpResult::Made(_) => written.push(op.key()),
+            OpResult::Created(_) => written.push(op.key()),
         }
     }
     seen
@@ -129,16 +129,16 @@ pub(crate) fn before(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
 #[must_use]
 pub fn after(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
     let mut state: BTreeMap<Value, Seen> = BTreeMap::new();
-    for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
+    for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.results) {
         let key = op.key().clone();
         match (op, result) {
             (TxnOp::Get(_), OpResult::Value(value)) => {
                 state.insert(key, value.clone());
             }
-            (TxnOp::Put(_, value), OpResult::Made(version)) => {
+            (TxnOp::Put(_, value), OpResult::Created(version)) => {
                 state.insert(key, Some((value.clone(), *version)));
             }
-            (TxnOp::Delete(_), OpResult::Made(_)) => {
+            (TxnOp::Delete(_), OpResult::Created(_)) => {
                 state.insert(key, None);
             }
             // The value after an append is unknown.
@@ -157,16 +157,16 @@ pub(crate) fn as_blind_write(state: &BTreeMap<Value, Seen>) -> (Call, Answer) {
         match seen {
             Some((value, version)) => {
                 then.push(TxnOp::Put(key.clone(), value.clone()));
-                results.push(OpResult::Made(*version));
+                results.push(OpResult::Created(*version));
             }
             None => {
                 then.push(TxnOp::Delete(key.clone()));
-                results.push(OpResult::Made(None));
+                results.push(OpResult::Created(None));
             }
         }
     }
     let txn = Txn { compares: Vec::new(), then, or_else: Vec::new() };
-    (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(KeyTxnRet { succeeded: true, told: results })))
+    (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(KeyTxnRet { succeeded: true, results })))
 }
 
 /// Removes version guards, which are meaningless once the result that reported the version is dropped.
@@ -191,7 +191,7 @@ pub(crate) fn without_versions(call: &Call, answer: Option<&Answer>) -> Option<(
     let stripped = match succeeded {
         Some(false) => {
             let ret = match answer {
-                Some(Answer::Txn(ret)) => KeyTxnRet { succeeded: true, told: ret.told.clone() },
+                Some(Answer::Txn(ret)) => KeyTxnRet { succeeded: true, results: ret.results.clone() },
                 _ => return None,
             };
             let txn = Txn { compares: Vec::new(), then: txn.or_else.clone(), or_else: Vec::new() };

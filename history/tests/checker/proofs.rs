@@ -37,7 +37,7 @@ fn a_proof_ends_at_the_culprit_and_a_stale_read_cites_its_write() {
         }
         if let Some(proof) = Proof::of(&history, &anomaly.operations, &report.keys[0].certificate) {
             assert!(proof.core.contains(&culprit.id), "{anomaly:?} {proof:?}");
-            if let Some(frontier) = proof.impasse {
+            if let Some(frontier) = proof.frontier {
                 assert_eq!(frontier.blocked[0].operation, culprit.id);
                 assert!(frontier.prefix.is_none_or(|(_, first)| first == culprit.id));
             }
@@ -78,7 +78,7 @@ fn a_proof_describes_the_culprit_as_it_was_recorded() {
         let report = check_script(&script);
         let proof =
             Proof::of(&history(&script), &report.anomalies[0].operations, &report.keys[0].certificate);
-        assert_eq!(proof.and_then(|proof| proof.impasse).expect(&script).blocked[0].why, expected);
+        assert_eq!(proof.and_then(|proof| proof.frontier).expect(&script).blocked[0].why, expected);
     }
 }
 

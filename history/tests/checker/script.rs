@@ -77,7 +77,7 @@ fn claim(versions: Option<&str>, is_read: bool) -> Claim {
     if is_read {
         Claim::seen(Some(version(first)))
     } else {
-        Claim::made(Some(version(first)), second.map(version))
+        Claim::created(Some(version(first)), second.map(version))
     }
 }
 

@@ -85,11 +85,11 @@ fn ret(reply: &str) -> KeyTxnRet {
     let succeeded = words.next().expect("yes or no") == "yes";
     let version = |text: &str| (text != "-").then(|| text.parse::<Version>().expect("a version"));
     let results = words.map(|word| match word.split_once('@') {
-        Some(("", made)) => OpResult::Made(version(made)),
+        Some(("", created)) => OpResult::Created(version(created)),
         Some((seen, version_of)) => OpResult::Value(Some((seen.into(), version(version_of)))),
         None => OpResult::Value(value(word).map(|value| (value, None))),
     });
-    KeyTxnRet { succeeded, told: results.collect() }
+    KeyTxnRet { succeeded, results: results.collect() }
 }
 
 /// Checks a script.

@@ -120,10 +120,10 @@ impl Simulation {
 
     fn answer(&mut self, at: usize, mut ret: KeyTxnRet, config: &Config) {
         let Call::Txn(txn) = &self.history[at].call else { panic!("a transaction") };
-        for (op, result) in txn.branch(ret.succeeded).iter().zip(&mut ret.told) {
+        for (op, result) in txn.branch(ret.succeeded).iter().zip(&mut ret.results) {
             let version = match result {
                 OpResult::Value(Some((_, version))) => version,
-                OpResult::Made(version) => version,
+                OpResult::Created(version) => version,
                 OpResult::Value(None) => continue,
             };
             match version {
@@ -149,18 +149,18 @@ fn corrupt(rng: &mut Pcg64, history: &mut History) {
         ret.succeeded = !ret.succeeded;
         let results = txn.branch(ret.succeeded).iter().map(|op| match op {
             TxnOp::Get(_) => OpResult::Value(rng.random_bool(0.7).then(|| (value(rng), None))),
-            TxnOp::Put(..) | TxnOp::Append(..) | TxnOp::Delete(_) => OpResult::Made(None),
+            TxnOp::Put(..) | TxnOp::Append(..) | TxnOp::Delete(_) => OpResult::Created(None),
         });
-        ret.told = results.collect();
+        ret.results = results.collect();
         return;
     }
-    for result in &mut ret.told {
+    for result in &mut ret.results {
         match result {
             OpResult::Value(Some((seen, _))) if rng.random_bool(0.5) => *seen = value(rng),
             OpResult::Value(None) if rng.random_bool(0.3) => {
                 *result = OpResult::Value(Some((value(rng), None)));
             }
-            OpResult::Value(_) | OpResult::Made(_) => {}
+            OpResult::Value(_) | OpResult::Created(_) => {}
         }
     }
 }

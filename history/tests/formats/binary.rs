@@ -20,7 +20,7 @@ fn record(number: u64) -> [Record; 2] {
     let key = format!("k{}", number % 3).as_str().into();
     let call = Call::Write(Value::from(number.to_string()));
     let version = |index: u64| Some(Version { epoch: 1, index });
-    let claim = Claim::made(version(number + 1), version(number));
+    let claim = Claim::created(version(number + 1), version(number));
     let outcome = match number % 5 {
         0 => Outcome::Unknown("timeout".to_owned()),
         1 => Outcome::Failed("busy".to_owned()),

@@ -78,7 +78,7 @@ fn version() -> impl Strategy<Value = Option<Version>> {
 fn draft() -> impl Strategy<Value = Draft> {
     let node = proptest::option::of("n[1-5]");
     let claim = (version(), version(), version())
-        .prop_map(|(made, replaced, seen)| Versions { made, replaced, seen }.into());
+        .prop_map(|(created, replaced, seen)| Versions { created, replaced, seen }.into());
     (0..4u8, text(), call(), ending(), node, claim)
         .prop_map(|(client, key, call, answer, node, claim)| Draft { client, key, call, answer, node, claim })
 }

@@ -48,9 +48,9 @@ prop_compose! {
         let txn = Txn { compares, then, or_else };
         let results = txn.branch(succeeded).iter().zip(values).map(|(op, value)| match op {
             TxnOp::Get(_) => OpResult::Value(value),
-            _ => OpResult::Made(value.and_then(|(_, version)| version)),
+            _ => OpResult::Created(value.and_then(|(_, version)| version)),
         });
-        let ret = KeyTxnRet { succeeded, told: results.collect() };
+        let ret = KeyTxnRet { succeeded, results: results.collect() };
         (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(ret)))
     }
 }
@@ -104,10 +104,10 @@ proptest! {
 fn lost() -> Vec<Record> {
     let text = |text: &str| Value::from(text);
     let version = |index: u64| Some(Version { epoch: 1, index });
-    let put = |new: &str, made: u64| {
+    let put = |new: &str, created: u64| {
         let compares = vec![Compare { key: text("a"), test: Test::IsNot(Some(text("x"))) }];
         let then = vec![TxnOp::Put(text("a"), text(new)), TxnOp::Append(text("log"), text("w"))];
-        let results = vec![OpResult::Made(version(made)), OpResult::Made(version(made))];
+        let results = vec![OpResult::Created(version(created)), OpResult::Created(version(created))];
         (Txn { compares, then, or_else: vec![TxnOp::Delete(text("b"))] }, results)
     };
     let get = (
@@ -115,7 +115,7 @@ fn lost() -> Vec<Record> {
         vec![OpResult::Value(Some((text("1"), version(1))))],
     );
     let all = [put("1", 1), put("2", 2), get].into_iter().map(|(txn, results)| {
-        (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(KeyTxnRet { succeeded: true, told: results })))
+        (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(KeyTxnRet { succeeded: true, results })))
     });
     records(all.collect())
 }

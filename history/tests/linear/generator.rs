@@ -360,10 +360,10 @@ impl Generate for Store<u8, u8> {
             TxnOp::Get(_) => {
                 OpResult::Value(rng.random_bool(0.7).then(|| (rng.random_range(0..2), version(rng))))
             }
-            TxnOp::Put(..) | TxnOp::Append(..) => OpResult::Made(version(rng)),
-            TxnOp::Delete(_) => OpResult::Made(None),
+            TxnOp::Put(..) | TxnOp::Append(..) => OpResult::Created(version(rng)),
+            TxnOp::Delete(_) => OpResult::Created(None),
         });
         let results = results.collect();
-        TxnRet { succeeded, told: results }
+        TxnRet { succeeded, results }
     }
 }

@@ -115,7 +115,7 @@ impl State {
         let configuration = &mut self.configuration;
         configuration.number += 1;
         configuration.cause = step.cause.clone();
-        if let Cause::Asked { .. } = step.cause {
+        if let Cause::Requested { .. } = step.cause {
             self.last_admin_change = configuration.number;
         }
         for (&group, info) in &step.groups {

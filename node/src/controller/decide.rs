@@ -13,7 +13,7 @@ use super::config::{ShardState, State, Step};
 impl State {
     /// The step for an admin command.
     pub(super) fn admin(&self, id: CommandId, change: &AdminChange) -> Result<Step, RejectReason> {
-        let mut step = Step::new(Cause::Asked { command: id, change: change.clone() });
+        let mut step = Step::new(Cause::Requested { command: id, change: change.clone() });
         let mut targets = self.targets.clone();
         match change {
             AdminChange::Join(joining) => {

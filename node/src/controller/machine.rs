@@ -126,8 +126,10 @@ impl Machine {
 
     fn admin(&self, id: CommandId, base: u64, change: &AdminChange) -> Result<Step, Decision> {
         let done = self.history.find_map(|cause| match cause {
-            Cause::Asked { command, change } if *command == id => Some(change),
-            Cause::Asked { .. } | Cause::Created | Cause::Members { .. } | Cause::MoveEnded { .. } => None,
+            Cause::Requested { command, change } if *command == id => Some(change),
+            Cause::Requested { .. } | Cause::Created | Cause::Members { .. } | Cause::MoveEnded { .. } => {
+                None
+            }
         });
         if let Some((number, done)) = done {
             let taken = Decision::Refused(RejectReason::IdTaken { number });
@@ -172,7 +174,7 @@ impl Machine {
                 Cause::Members { group: of, at: reported_at } => {
                     ((of, reported_at) == (&group, &at)).then_some(())
                 }
-                Cause::Created | Cause::Asked { .. } | Cause::MoveEnded { .. } => None,
+                Cause::Created | Cause::Requested { .. } | Cause::MoveEnded { .. } => None,
             })
         });
         Err(match done.flatten() {
@@ -187,7 +189,9 @@ impl Machine {
         }
         let ended = self.history.find_map(|cause| match cause {
             Cause::MoveEnded { shard: of, id: ended, end } if (of, ended) == (&shard, &id) => Some(*end),
-            Cause::MoveEnded { .. } | Cause::Created | Cause::Members { .. } | Cause::Asked { .. } => None,
+            Cause::MoveEnded { .. } | Cause::Created | Cause::Members { .. } | Cause::Requested { .. } => {
+                None
+            }
         });
         Err(match ended {
             Some((number, outcome)) if outcome == end => Decision::Done { number },
@@ -207,7 +211,9 @@ impl Machine {
     }
 
     fn note_created(&mut self, cause: &Cause) {
-        let Cause::Asked { change: AdminChange::Create { groups, directories }, .. } = cause else { return };
+        let Cause::Requested { change: AdminChange::Create { groups, directories }, .. } = cause else {
+            return;
+        };
         let created = Arc::make_mut(&mut self.created);
         for (&group, members) in groups {
             let of = |node: &NodeId| Some((*node, *directories.get(node)?));

@@ -75,7 +75,7 @@ impl Machine {
     /// Whether a step is a valid successor and reuses no group id.
     fn accepts_step(&self, step: &Step) -> bool {
         let reuses_id = match &step.cause {
-            Cause::Asked { change, .. } => self.check_ids_unused(change).is_err(),
+            Cause::Requested { change, .. } => self.check_ids_unused(change).is_err(),
             Cause::Created | Cause::Members { .. } | Cause::MoveEnded { .. } => false,
         };
         !reuses_id && self.state.is_valid_successor(step)

@@ -112,7 +112,7 @@ impl World {
             Action::Admin { late, change } => {
                 let base = number.saturating_sub(late);
                 let admin_changes =
-                    (1..).zip(&self.seen).filter(|(_, seen)| matches!(seen.cause, Cause::Asked { .. }));
+                    (1..).zip(&self.seen).filter(|(_, seen)| matches!(seen.cause, Cause::Requested { .. }));
                 let newest = admin_changes.map(|(number, _)| number).last().unwrap_or(1);
                 let decision = self.apply(&Command::Admin { id, base, change }.encode());
                 let conflict = matches!(decision, Decision::Conflict { .. });
@@ -190,9 +190,10 @@ impl World {
                 Cause::MoveEnded { shard: of, id, end: MoveEnd::Adopted } => {
                     of == shard && old.moves[&shard].id == id && old.moves[&shard].to == owner.group
                 }
-                Cause::MoveEnded { .. } | Cause::Created | Cause::Asked { .. } | Cause::Members { .. } => {
-                    false
-                }
+                Cause::MoveEnded { .. }
+                | Cause::Created
+                | Cause::Requested { .. }
+                | Cause::Members { .. } => false,
             };
             assert_eq!(owner.epoch, was.epoch + u64::from(adopted), "an adoption increments the epoch");
             assert_eq!(owner.group != was.group, adopted, "owners change by adoption");
@@ -223,7 +224,7 @@ impl World {
         let changed =
             before.targets().iter().zip(self.machine.targets()).filter(|(was, is)| was != is).count();
         match &new.cause {
-            Cause::Asked {
+            Cause::Requested {
                 change: AdminChange::Join(_) | AdminChange::Leave(_) | AdminChange::Create { .. },
                 ..
             } => {
@@ -232,7 +233,7 @@ impl World {
                 assert_eq!(changed, fewest(&targets, &staying.collect()), "the fewest targets change");
                 self.check_shares();
             }
-            Cause::Asked { .. } => assert!(changed <= 1, "only the requested shard changes its target"),
+            Cause::Requested { .. } => assert!(changed <= 1, "only the requested shard changes its target"),
             Cause::Created | Cause::Members { .. } | Cause::MoveEnded { .. } => assert_eq!(changed, 0),
         }
     }

@@ -63,7 +63,7 @@ pub struct EngineConfig {
     /// Minimum election timeout; up to a quarter is added at random.
     pub election_ticks: u32,
     /// Idle time after which a group quiesces; `None` for never.
-    pub rest_after_ticks: Option<u32>,
+    pub quiesce_after_ticks: Option<u32>,
     /// A group takes a snapshot when it has applied more entries than this since the last one.
     pub snapshot_entries: u64,
     /// A group takes a snapshot, too, when the entries applied since the last one hold more bytes than this.
@@ -112,9 +112,9 @@ impl EngineConfig {
             kept_changes: None,
             seed,
             tick_ms: 10,
-            heartbeat_ticks: 5,          // 50 ms
-            election_ticks: 25,          // 250 ms: 5 × heartbeat
-            rest_after_ticks: Some(100), // 1 s
+            heartbeat_ticks: 5,             // 50 ms
+            election_ticks: 25,             // 250 ms: 5 × heartbeat
+            quiesce_after_ticks: Some(100), // 1 s
             snapshot_entries: SNAPSHOT_ENTRIES,
             snapshot_bytes: SNAPSHOT_BYTES,
             held_bytes: 1 << 20,
@@ -220,10 +220,10 @@ impl EngineConfig {
             heartbeat_ticks: self.heartbeat_ticks,
             ticks_before,
             // Its followers freeze, adopt and give up shards by the configurations that they apply.
-            tells_commits: group == CONTROLLER,
+            announces_commits: group == CONTROLLER,
             election_ticks: self.election_ticks,
             stall_ticks: self.election_ticks,
-            rest_after_ticks: self.rest_after_ticks,
+            quiesce_after_ticks: self.quiesce_after_ticks,
             lease_ticks: raft::lease_ticks(self.election_ticks).filter(|_| self.leases),
             incarnation: digest::mix(&[self.incarnation, u64::from(group.0)]),
             trailing_entries: self.trailing_entries,

@@ -219,7 +219,7 @@ impl Group {
             },
             term: status.term,
             leader: status.leader,
-            at_rest: status.at_rest,
+            is_quiesced: status.is_quiesced,
             lost: status.lost as u64,
             commit: status.commit,
             applied: self.applied.index,

@@ -35,18 +35,18 @@ pub enum Input {
         message: Message,
     },
     /// A migration message from another group's leader.
-    Letter {
+    Envelope {
         /// The sender.
         from: NodeId,
         /// The target group.
         group: GroupId,
         /// The message.
-        letter: Box<Envelope>,
+        envelope: Box<Envelope>,
     },
     /// A controller command from a group's leader. It is validated before use.
     Control(Arc<[u8]>),
     /// A node-level heartbeat, for all quiesced groups.
-    Beat(NodeId),
+    NodeHeartbeat(NodeId),
     /// A large message to or from this peer is in transit and blocks the connection.
     LongMessage(NodeId),
     /// The connection from or to a member was closed: a hint that it may be dead, and no proof.
@@ -65,11 +65,11 @@ pub enum Input {
     /// A batch is durable, and with it all batches before it.
     Persisted(BatchTicket),
     /// The node is about to stop and should transfer its leaderships.
-    HandOver,
+    TransferLeaderships,
     /// The disk has no space for more entries, but still some for votes.
     DiskFull,
     /// The disk has space again.
-    DiskHasRoom,
+    DiskHasSpace,
     /// A [`SnapshotJob`] has finished.
     SnapshotTaken(TakenSnapshot),
     /// The group's [`SnapshotJob`] ran out of space, so its log is not compacted.
@@ -84,7 +84,7 @@ impl Input {
     /// A migration message for `group`.
     #[must_use]
     pub fn envelope(from: NodeId, group: GroupId, envelope: Box<Envelope>) -> Self {
-        Input::Letter { from, group, letter: envelope }
+        Input::Envelope { from, group, envelope }
     }
 }
 
@@ -102,13 +102,13 @@ pub enum Output {
         message: Message,
     },
     /// Send a migration message to another group's leader.
-    Letter {
+    Envelope {
         /// A node that leads the group or may know its leader.
         to: NodeId,
         /// The target group.
         group: GroupId,
         /// The message.
-        letter: Box<Envelope>,
+        envelope: Box<Envelope>,
     },
     /// Send a command to the controller.
     Control {
@@ -122,7 +122,7 @@ pub enum Output {
     /// Drop this, on any thread: it may be large.
     Discard(Leftover),
     /// Send a node-level heartbeat.
-    Beat {
+    NodeHeartbeat {
         /// The recipient.
         to: NodeId,
     },
@@ -150,7 +150,7 @@ pub enum Output {
 impl Output {
     /// A migration message to send to `group` by way of the node `to`.
     pub(crate) fn envelope(to: NodeId, group: GroupId, envelope: Envelope) -> Self {
-        Output::Letter { to, group, letter: Box::new(envelope) }
+        Output::Envelope { to, group, envelope: Box::new(envelope) }
     }
 }
 

@@ -144,14 +144,16 @@ impl Engine {
             Err(NotReady::Unavailable(voters)) => {
                 return Reply::Refused(RefusalReason::invalid(format!(
                     "{}: {voters}",
-                    TransferError::NoHeir
+                    TransferError::NoTransferee
                 )));
             }
         };
         match member.raft.transfer(to) {
             Ok(to) => Reply::Transferring { to },
             Err(TransferError::NotLeader { leader }) => member.not_leader(&self.config, leader),
-            Err(error @ TransferError::NoHeir) => Reply::Refused(RefusalReason::invalid(error.to_string())),
+            Err(error @ TransferError::NoTransferee) => {
+                Reply::Refused(RefusalReason::invalid(error.to_string()))
+            }
         }
     }
 

@@ -275,7 +275,7 @@ impl Engine {
                         let _busy = member.raft.propose(command);
                     }
                 }
-                Action::Tell(to, message) => self.send_to_group(group, to, message),
+                Action::Send(to, message) => self.send_to_group(group, to, message),
                 Action::Ended { shard, id, end } => {
                     self.send_to_controller(&Command::MoveEnd { shard, id, end });
                 }

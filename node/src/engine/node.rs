@@ -114,7 +114,7 @@ impl Engine {
     pub fn handle(&mut self, input: Input) {
         match input {
             Input::Tick => self.tick(),
-            Input::Beat(node) => {
+            Input::NodeHeartbeat(node) => {
                 for group in self.groups.iter_mut() {
                     group.raft.node_alive(node);
                 }
@@ -125,7 +125,7 @@ impl Engine {
                 }
             }
             Input::Peer { from, group, message } => self.peer(from, group, message),
-            Input::Letter { from, group, letter: envelope } => self.on_envelope(from, group, *envelope),
+            Input::Envelope { from, group, envelope } => self.on_envelope(from, group, *envelope),
             Input::Control(command) => self.control(&command),
             Input::TicksLost => {
                 for group in self.groups.iter_mut() {
@@ -145,9 +145,9 @@ impl Engine {
             Input::Request { from, request } => self.request(from, request),
             Input::ClientGone(client) => self.waiters.client_gone(client),
             Input::Persisted(ticket) => self.persisted(ticket),
-            Input::HandOver => self.transfer_leaderships(),
+            Input::TransferLeaderships => self.transfer_leaderships(),
             Input::DiskFull => self.disk_full(),
-            Input::DiskHasRoom => self.disk_has_space(),
+            Input::DiskHasSpace => self.disk_has_space(),
             Input::SnapshotGivenUp(group) => {
                 self.groups[group].snapshot_abandoned();
             }
@@ -298,7 +298,7 @@ impl Engine {
                 self.groups.iter().flat_map(|group| group.raft.heartbeat_dependents()).collect();
             dependents.sort_unstable();
             dependents.dedup();
-            self.outputs.extend(dependents.into_iter().map(|to| Output::Beat { to }));
+            self.outputs.extend(dependents.into_iter().map(|to| Output::NodeHeartbeat { to }));
         }
     }
 

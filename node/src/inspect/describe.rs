@@ -100,7 +100,7 @@ fn describe_step(step: Step<'_>) -> String {
         Step::ExportCancel => "cancelled".to_owned(),
         Step::Unfreeze => "refused by the recipient, served again".to_owned(),
         Step::ImportBegin { epoch, from } => format!("import from {from} begins, for epoch {epoch}"),
-        Step::Parcel { bytes } => format!("a chunk of {} bytes", bytes.len()),
+        Step::Chunk { bytes } => format!("a chunk of {} bytes", bytes.len()),
         Step::Adopt { seal, bytes } => {
             format!("the last chunk of {} bytes, of {} keys", bytes.len(), seal.keys)
         }

@@ -89,7 +89,7 @@ impl Event {
     /// The position after this change, assuming that its version has more changes.
     #[must_use]
     pub fn mark(&self) -> Mark {
-        Mark { version: self.item.version(), told: self.part }
+        Mark { version: self.item.version(), delivered: self.part }
     }
 
     /// The position after this change, given the next one. Without one, its version is complete, because
@@ -211,7 +211,7 @@ impl History {
     /// Digest of the changes and the floor.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        let Mark { version: Version { epoch, index }, told: delivered } = self.floor;
+        let Mark { version: Version { epoch, index }, delivered } = self.floor;
         digest::mix(&[14, epoch, index, u64::from(delivered), self.digest])
     }
 

@@ -352,9 +352,9 @@ impl Eq for Sessions {}
 /// Returns a reply's accounted size and digest. The common `Written` reply avoids encoding.
 fn size_and_digest(sequence: u64, reply: &Reply) -> (usize, u64) {
     match reply {
-        Reply::Written { made, replaced } => {
+        Reply::Written { created, replaced } => {
             let (epoch, index) = replaced.map_or((0, 0), |version| (version.epoch, version.index));
-            (REPLY_BYTES, digest::mix(&[3, sequence, made.epoch, made.index, epoch, index]))
+            (REPLY_BYTES, digest::mix(&[3, sequence, created.epoch, created.index, epoch, index]))
         }
         Reply::Status(_)
         | Reply::SessionOpened(_)

@@ -124,7 +124,7 @@ impl Kv {
             SequenceStatus::Again(Reply::CasFailed { found })
                 if mutant("retried-cas-reported-as-success") =>
             {
-                Reply::Written { made: version, replaced: found.map(|(_, version)| version) }
+                Reply::Written { created: version, replaced: found.map(|(_, version)| version) }
             }
             SequenceStatus::Again(reply) => reply,
             SequenceStatus::Fresh => self.effect(version, key, op, command),
@@ -244,7 +244,7 @@ impl Kv {
             }
             Op::Put(value) => self.put(Item::at_end_of(command, key, value, version)),
             Op::Append(tail) => self.append(version, key, tail),
-            Op::Delete => Reply::Written { made: version, replaced: self.unset(version, key) },
+            Op::Delete => Reply::Written { created: version, replaced: self.unset(version, key) },
             Op::Txn(bytes) => {
                 let txn = Txn::from_bytes(bytes).unwrap_or_else(|error| {
                     panic!("transaction {version} was validated before it was proposed: {error}")
@@ -275,12 +275,12 @@ impl Kv {
     }
 
     fn put(&mut self, item: Item) -> Reply {
-        Reply::Written { made: item.version(), replaced: self.set(item) }
+        Reply::Written { created: item.version(), replaced: self.set(item) }
     }
 
     /// Stores an item and returns the replaced version.
     pub(super) fn set(&mut self, item: Item) -> Option<Version> {
-        let made = item.version();
+        let created = item.version();
         let digest = item.digest();
         self.digest = self.digest.wrapping_add(digest);
         self.history.note(item.clone(), digest, false);
@@ -289,7 +289,7 @@ impl Kv {
             self.digest = self.digest.wrapping_sub(before.digest());
         }
         let replaced = before.map(|item| item.version());
-        assert!(replaced < Some(made), "a key's versions must increase");
+        assert!(replaced < Some(created), "a key's versions must increase");
         replaced
     }
 

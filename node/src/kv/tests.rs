@@ -24,8 +24,8 @@ fn version(index: u64) -> Version {
     Version { epoch: 1, index }
 }
 
-fn done(made: u64, replaced: Option<u64>) -> Reply {
-    Reply::Written { made: version(made), replaced: replaced.map(version) }
+fn done(created: u64, replaced: Option<u64>) -> Reply {
+    Reply::Written { created: version(created), replaced: replaced.map(version) }
 }
 
 fn failed(found: Option<(&str, u64)>) -> Reply {

@@ -12,7 +12,7 @@ fn version(index: u64) -> Version {
 }
 
 fn mark(index: u64, delivered: u32) -> Mark {
-    Mark { version: version(index), told: delivered }
+    Mark { version: version(index), delivered }
 }
 
 fn event(index: u64, part: u32, bytes: usize) -> Event {

@@ -18,8 +18,8 @@ fn version(index: u64) -> Version {
     Version { epoch: 1, index }
 }
 
-fn done(made: u64, replaced: Option<u64>) -> Reply {
-    Reply::Written { made: version(made), replaced: replaced.map(version) }
+fn done(created: u64, replaced: Option<u64>) -> Reply {
+    Reply::Written { created: version(created), replaced: replaced.map(version) }
 }
 
 /// An append to the key `k`: sequence, settled, suffix.
@@ -204,11 +204,11 @@ impl Model {
                 let before = self.value.take().map_or(String::new(), |(value, _)| value);
                 let tail = std::str::from_utf8(tail).expect("text");
                 self.value = Some((before + tail, index));
-                Reply::Written { made: version(index), replaced }
+                Reply::Written { created: version(index), replaced }
             }
             WriteOp::Delete => {
                 self.value = None;
-                Reply::Written { made: version(index), replaced }
+                Reply::Written { created: version(index), replaced }
             }
             // The test generates these only in forms that fail.
             WriteOp::Put(_) | WriteOp::Cas { .. } | WriteOp::Txn(_) => {

@@ -75,7 +75,7 @@ fn operations_run_in_order_and_each_has_a_result() {
         TxnResult::Value(None),
         found("z", 3),
     ];
-    assert_eq!(reply, Reply::Txn { succeeded: true, made: version(3), results });
+    assert_eq!(reply, Reply::Txn { succeeded: true, created: version(3), results });
     assert_eq!((kv.read(b"a"), kv.keys()), (Some((b"xy".to_vec(), version(3))), 2));
 }
 

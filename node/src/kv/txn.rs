@@ -17,7 +17,7 @@ impl Kv {
             return Reply::Refused(refusal);
         }
         let results = list.iter().map(|op| self.apply_txn_op(version, op)).collect();
-        Reply::Txn { succeeded, made: version, results }
+        Reply::Txn { succeeded, created: version, results }
     }
 
     fn holds(&self, compare: &Compare) -> bool {

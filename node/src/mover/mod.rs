@@ -83,7 +83,7 @@ pub enum Action {
     /// Propose a command to this group's log.
     Propose(Arc<[u8]>),
     /// Send a message to another group's leader.
-    Tell(GroupId, Message),
+    Send(GroupId, Message),
     /// Report the end of a migration to the controller.
     Ended {
         /// The shard.
@@ -197,7 +197,7 @@ impl Mover {
     }
 
     fn send_message(&mut self, to: GroupId, message: Message) {
-        self.actions.push(Action::Tell(to, message));
+        self.actions.push(Action::Send(to, message));
     }
 
     fn propose(&mut self, shard: ShardId, id: MoveId, step: Step<'_>) {

@@ -200,7 +200,7 @@ impl World {
         let machine = &self.groups[&id].machine;
         let (mut sent, mut last, mut parts) = (0, 0, BTreeMap::new());
         for action in actions {
-            if let Action::Tell(_, Message::Part { shard, bytes, .. } | Message::Last { shard, bytes, .. }) =
+            if let Action::Send(_, Message::Part { shard, bytes, .. } | Message::Last { shard, bytes, .. }) =
                 action
             {
                 *parts.entry(*shard).or_insert(0) += 1;
@@ -223,7 +223,7 @@ impl World {
                 let at = self.now + 1;
                 self.groups.get_mut(&id).expect("a group").proposed.push((at, command));
             }
-            Action::Tell(to, message) => {
+            Action::Send(to, message) => {
                 for _ in 0..if self.draws_fault() { 2 } else { 1 } {
                     if !self.draws_fault() {
                         let at = self.later();

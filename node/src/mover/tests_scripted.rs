@@ -98,7 +98,7 @@ impl Side {
             for action in actions {
                 match action {
                     Action::Propose(command) => self.apply(&command),
-                    Action::Tell(..) | Action::Ended { .. } => others.push(action),
+                    Action::Send(..) | Action::Ended { .. } => others.push(action),
                 }
             }
             if self.machine.applied() == before {
@@ -141,12 +141,12 @@ pub(super) fn progress(outcome: MigrationOutcome, cursor: Option<Cursor>) -> Mes
 
 /// The action that sends `message` to the recipient.
 fn sends(message: Message) -> Action {
-    Action::Tell(RECIPIENT, message)
+    Action::Send(RECIPIENT, message)
 }
 
 /// The action that sends the recipient's reply.
 fn progress_reply(outcome: MigrationOutcome, cursor: Option<Cursor>) -> Action {
-    Action::Tell(DONOR, progress(outcome, cursor))
+    Action::Send(DONOR, progress(outcome, cursor))
 }
 
 /// The action that reports the end of the move to the controller.
@@ -157,10 +157,10 @@ fn ended(end: MoveEnd) -> Action {
 /// Returns the ranges of the chunks that the actions send.
 fn ranges(actions: &[Action]) -> Vec<ChunkRange> {
     let range = |action: &Action| match action {
-        Action::Tell(_, Message::Part { way: range, .. } | Message::Last { way: range, .. }) => {
+        Action::Send(_, Message::Part { way: range, .. } | Message::Last { way: range, .. }) => {
             Some(range.clone())
         }
-        Action::Tell(_, Message::Offer { .. } | Message::Ask { .. } | Message::Progress { .. })
+        Action::Send(_, Message::Offer { .. } | Message::Ask { .. } | Message::Progress { .. })
         | Action::Propose(_)
         | Action::Ended { .. } => None,
     };
@@ -244,7 +244,7 @@ fn an_uncommitted_or_early_chunk_is_requested_again() {
     recipient.handle(DONOR, offer());
     let here = || Some(Cursor::START);
     let sent = donor.handle(RECIPIENT, progress(MigrationOutcome::Open, here()));
-    let [Action::Tell(_, part), next, ..] = &sent[..] else { panic!("chunks are sent") };
+    let [Action::Send(_, part), next, ..] = &sent[..] else { panic!("chunks are sent") };
     recipient.mover.handle(&recipient.machine, DONOR, part.clone());
     assert!(matches!(recipient.mover.actions().next(), Some(Action::Propose(_))), "a deposed leader");
     assert_eq!(recipient.pass(RETRY_TICKS), [progress_reply(MigrationOutcome::Open, here())]);
@@ -288,8 +288,8 @@ fn a_donor_with_many_pending_entries_copies_more_slowly() {
         donor.pass(100);
         let sent = donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(Cursor::START)));
         let bytes = sent.iter().filter_map(|action| match action {
-            Action::Tell(_, Message::Part { bytes, .. }) => Some(bytes.len()),
-            Action::Tell(..) | Action::Propose(_) | Action::Ended { .. } => None,
+            Action::Send(_, Message::Part { bytes, .. }) => Some(bytes.len()),
+            Action::Send(..) | Action::Propose(_) | Action::Ended { .. } => None,
         });
         bytes.sum::<usize>()
     };
@@ -306,7 +306,7 @@ fn a_donor_with_many_pending_entries_copies_more_slowly() {
 /// Acknowledges all changes up to `index`.
 pub(super) fn upto(index: u64) -> Message {
     let watch_mark = Mark::after(Version { epoch: 1, index });
-    progress(MigrationOutcome::Open, Some(Cursor::Changes { upto: index, part: None, told: watch_mark }))
+    progress(MigrationOutcome::Open, Some(Cursor::Changes { upto: index, part: None, watch_mark }))
 }
 
 #[test]
@@ -435,7 +435,7 @@ fn a_new_leader_resumes_the_move() {
     let mut cursor = Cursor::START;
     while let Stage::Arriving { .. } = recipient.stage() {
         for action in donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(cursor.clone()))) {
-            let Action::Tell(RECIPIENT, message) = action else { panic!("{action:?}") };
+            let Action::Send(RECIPIENT, message) = action else { panic!("{action:?}") };
             recipient.handle(DONOR, message);
         }
         if let Stage::Arriving { cursor: now, .. } = recipient.stage() {
@@ -517,7 +517,7 @@ fn concurrent_exports_are_limited() {
 #[test]
 fn invalid_or_mismatched_chunks_are_not_proposed() {
     let (mut donor, sent) = sending(2);
-    let Action::Tell(_, Message::Part { bytes, .. }) = again(&mut donor).remove(0) else { panic!("a part") };
+    let Action::Send(_, Message::Part { bytes, .. }) = again(&mut donor).remove(0) else { panic!("a part") };
     let other = ChunkRange { to: Cursor::Sessions { after: None }, ..sent[0].clone() };
     for (range, bytes) in [(sent[0].clone(), b"nonsense".to_vec()), (other, bytes)] {
         let mut recipient = Side::recipient();

@@ -73,7 +73,7 @@ fn exports_take_turns() {
     own.iter().for_each(|&shard| donor.admin(AdminChange::Move { shard, to: OTHER }));
     let firsts = (0..RETRY_TICKS * EXPORTS_MAX as u64).filter_map(|_| {
         donor.pass(1).into_iter().find_map(|action| match action {
-            Action::Tell(_, Message::Offer { shard, .. }) => Some(shard),
+            Action::Send(_, Message::Offer { shard, .. }) => Some(shard),
             _ => None,
         })
     });
@@ -126,12 +126,12 @@ fn the_donor_backs_off_from_a_recipient_with_a_full_disk() {
     let mut sent = 0;
     for _tick in 0..1_000 {
         let mut actions = donor.pass(1);
-        if actions.iter().any(|action| matches!(action, Action::Tell(_, Message::Offer { .. }))) {
+        if actions.iter().any(|action| matches!(action, Action::Send(_, Message::Offer { .. }))) {
             actions.extend(donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(Cursor::START))));
         }
         let bytes = actions.iter().map(|action| match action {
-            Action::Tell(_, Message::Part { bytes, .. }) => bytes.len(),
-            Action::Tell(..) | Action::Propose(_) | Action::Ended { .. } => 0,
+            Action::Send(_, Message::Part { bytes, .. }) => bytes.len(),
+            Action::Send(..) | Action::Propose(_) | Action::Ended { .. } => 0,
         });
         sent += bytes.sum::<usize>();
     }
@@ -141,7 +141,7 @@ fn the_donor_backs_off_from_a_recipient_with_a_full_disk() {
 /// When commits are slow, duplicate proposals would slow them further.
 #[test]
 fn a_chunk_awaiting_commit_is_not_proposed_again() {
-    let Action::Tell(_, part) = again(&mut sending(1).0).remove(0) else { panic!("a part") };
+    let Action::Send(_, part) = again(&mut sending(1).0).remove(0) else { panic!("a part") };
     let mut recipient = Side::recipient();
     recipient.handle(DONOR, offer());
     let proposes = |recipient: &mut Side| {

@@ -19,7 +19,7 @@ pub struct Config {
     /// The driver's tick count when this replica started. Aligns the heartbeats of a node's groups.
     pub ticks_before: u64,
     /// Whether the leader announces each commit at once, for groups whose followers act on applied entries.
-    pub tells_commits: bool,
+    pub announces_commits: bool,
     /// Minimum election timeout; up to a quarter is added at random. At least three heartbeats, so that one
     /// lost heartbeat causes no election.
     pub election_ticks: u32,
@@ -57,7 +57,7 @@ pub struct Config {
     pub incarnation: u64,
     /// Idle time after which the group quiesces, at least one heartbeat; `None` for never. The driver must
     /// then send node-level heartbeats.
-    pub rest_after_ticks: Option<u32>,
+    pub quiesce_after_ticks: Option<u32>,
     /// A learner that lags by at most this many entries can be promoted.
     pub promotion_lag_entries: u64,
 }
@@ -71,7 +71,7 @@ impl Config {
             bootstrap: Arc::new(bootstrap),
             heartbeat_ticks: 5, // 50 ms
             ticks_before: 0,
-            tells_commits: false,
+            announces_commits: false,
             election_ticks: 25, // 250 ms: 5 × heartbeat
             stall_ticks: 25,    // an election timeout, as for an unreachable leader
             seed,
@@ -88,7 +88,7 @@ impl Config {
             reads_max: 10_000,
             lease_ticks: None,
             incarnation: 0,
-            rest_after_ticks: None,
+            quiesce_after_ticks: None,
             promotion_lag_entries: 1_000, // some 100 ms of writes: a few appends, and no snapshot
         }
     }

@@ -75,7 +75,7 @@ impl Raft {
         term: Term,
         last: LogId,
         pre: bool,
-        handed_over: bool,
+        is_transfer: bool,
     ) {
         if mutant("learner-does-not-vote") && self.membership().learners().any(|node| node == self.config.id)
         {
@@ -87,7 +87,7 @@ impl Raft {
             }
             return self.send_vote_reply(from, term, pre, false);
         }
-        if (self.has_live_leader() || self.is_promised()) && !handed_over {
+        if (self.has_live_leader() || self.is_promised()) && !is_transfer {
             return; // "within the minimum election timeout of hearing from a current leader" (thesis §4.2.3)
         }
         if last.term > term {
@@ -145,7 +145,7 @@ impl Raft {
 
     fn send_vote_reply(&mut self, to: NodeId, request_term: Term, pre: bool, granted: bool) {
         let term = if pre && granted { request_term } else { self.hard_state.term };
-        let reply = Message::RequestVoteReply { term, asked: request_term, pre, granted };
+        let reply = Message::RequestVoteReply { term, request_term, pre, granted };
         if granted && !pre && !mutant("vote-not-awaited") {
             self.output.send_after_persist(to, reply);
         } else {
@@ -243,16 +243,16 @@ impl Raft {
     fn request_pre_votes(&mut self, term: Term) {
         let last = self.log.last();
         for to in self.other_voters() {
-            let request = Message::RequestVote { term, last, pre: true, handed_over: false };
+            let request = Message::RequestVote { term, last, pre: true, is_transfer: false };
             self.output.send_now(to, request);
         }
     }
 
     fn request_votes(&mut self, campaign: Campaign) {
-        let (term, last, handed_over) =
+        let (term, last, is_transfer) =
             (self.hard_state.term, self.log.last(), matches!(campaign, Campaign::Transfer));
         for to in self.other_voters() {
-            let request = Message::RequestVote { term, last, pre: false, handed_over };
+            let request = Message::RequestVote { term, last, pre: false, is_transfer };
             self.output.send_after_persist(to, request);
         }
     }

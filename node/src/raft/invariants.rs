@@ -14,7 +14,7 @@ pub(super) fn check_config(config: &Config) {
         config.election_ticks >= 3 * config.heartbeat_ticks,
         "the election timeout is at least 3 heartbeats"
     );
-    let quiesce_after_ticks = config.rest_after_ticks.unwrap_or(u32::MAX);
+    let quiesce_after_ticks = config.quiesce_after_ticks.unwrap_or(u32::MAX);
     assert!(quiesce_after_ticks >= config.heartbeat_ticks, "quiescing takes at least one heartbeat");
     let longest = super::lease_ticks(config.election_ticks);
     assert!(config.lease_ticks <= longest, "a lease of {:?} ticks, at most {longest:?}", config.lease_ticks);

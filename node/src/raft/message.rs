@@ -21,14 +21,14 @@ pub enum Message {
         /// Whether this is a pre-vote.
         pre: bool,
         /// Whether this is a leadership transfer (thesis §3.10), which overrides leader stickiness.
-        handed_over: bool,
+        is_transfer: bool,
     },
     /// Answer to a `RequestVote`.
     RequestVoteReply {
         /// The voter's term; for a granted pre-vote, the term that was asked for.
         term: Term,
         /// Term of the request that this answers.
-        asked: Term,
+        request_term: Term,
         /// Whether it was a pre-vote.
         pre: bool,
         /// Whether the vote is granted.

@@ -205,7 +205,7 @@ enum State {
 #[derive(Debug, Clone)]
 struct Leader {
     followers: BTreeMap<NodeId, Progress>,
-    /// The last commit index announced under [`Config::tells_commits`].
+    /// The last commit index announced under [`Config::announces_commits`].
     announced_commit: Index,
     reads: Reads,
     lease: Lease,
@@ -314,10 +314,10 @@ impl Raft {
         }
         self.wake_for(from, &message);
         match message {
-            Message::RequestVote { term, last, pre, handed_over } => {
-                self.on_request_vote(from, term, last, pre, handed_over);
+            Message::RequestVote { term, last, pre, is_transfer } => {
+                self.on_request_vote(from, term, last, pre, is_transfer);
             }
-            Message::RequestVoteReply { term, asked: request_term, pre, granted } => {
+            Message::RequestVoteReply { term, request_term, pre, granted } => {
                 self.on_request_vote_reply(from, term, request_term, pre, granted);
             }
             Message::AppendEntries { term, previous, entries, commit } => {
@@ -519,7 +519,7 @@ impl Raft {
             snapshot: self.snapshot.as_ref().map_or(LogId::ZERO, |snapshot| snapshot.last),
             lost: self.log.lost_count() + usize::from(self.has_lost_state()),
             log_bytes: self.log.command_bytes(),
-            at_rest: self.is_quiesced(),
+            is_quiesced: self.is_quiesced(),
         }
     }
 

@@ -89,7 +89,7 @@ impl Raft {
 
     /// Advances the leader's idle timer.
     pub(super) fn tick_quiesce(&mut self) {
-        if self.config.rest_after_ticks.is_none() {
+        if self.config.quiesce_after_ticks.is_none() {
             return;
         }
         if self.has_nothing_to_do() {
@@ -102,7 +102,7 @@ impl Raft {
 
     /// Whether heartbeat round `round` should propose quiescence.
     pub(super) fn proposes_quiesce(&mut self, round: u64) -> bool {
-        let due = self.config.rest_after_ticks.is_some_and(|ticks| self.quiescence.idle_ticks >= ticks);
+        let due = self.config.quiesce_after_ticks.is_some_and(|ticks| self.quiescence.idle_ticks >= ticks);
         if due {
             self.quiescence.proposed.get_or_insert(round);
         }

@@ -144,5 +144,5 @@ pub struct Status {
     /// Bytes of the commands in the log.
     pub log_bytes: usize,
     /// Whether the group is quiesced.
-    pub at_rest: bool,
+    pub is_quiesced: bool,
 }

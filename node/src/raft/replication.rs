@@ -171,7 +171,7 @@ impl Raft {
     /// Announces a new commit index in an extra heartbeat, if configured.
     pub(super) fn announce_commit(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
-        if (self.config.tells_commits || mutant("control-eager-commit-notice"))
+        if (self.config.announces_commits || mutant("control-eager-commit-notice"))
             && leader.announced_commit < self.commit
         {
             leader.announced_commit = self.commit;

@@ -34,7 +34,7 @@ pub enum TransferError {
     },
     /// The target is not a reachable voter, or there is none.
     #[error("no reachable voter to transfer leadership to")]
-    NoHeir,
+    NoTransferee,
 }
 
 impl Raft {
@@ -57,8 +57,8 @@ impl Raft {
                 .filter(|&node| self.membership().voters().contains(&node) && !self.seems_down(node)),
             None => self.best_transferee(),
         };
-        let to = transferee.ok_or(TransferError::NoHeir)?;
-        let State::Leader(leader) = &mut self.state else { return Err(TransferError::NoHeir) };
+        let to = transferee.ok_or(TransferError::NoTransferee)?;
+        let State::Leader(leader) = &mut self.state else { return Err(TransferError::NoTransferee) };
         if leader.pending_transfer.as_ref().is_none_or(|pending_transfer| pending_transfer.to != to) {
             leader.pending_transfer = Some(Transfer::new(to));
             self.wake();

@@ -27,7 +27,7 @@ pub(super) struct Admission {
     /// Follows the welcome to a peer.
     pub voters: Voters,
     /// The initial members; empty if this node joined later.
-    pub founders: Vec<NodeId>,
+    pub initial_members: Vec<NodeId>,
     /// The state from which this node began.
     pub initial: InitialState,
     /// The marks of the other nodes.
@@ -55,12 +55,13 @@ impl Admission {
         known_peers: KnownPeers,
     ) -> Admission {
         let (connected, copies) = (BTreeMap::new(), LogOnce::default());
-        let (founders, initial, marks) = (local.founders.clone(), local.initial, local.marks.clone());
+        let (initial_members, initial, marks) =
+            (local.initial_members.clone(), local.initial, local.marks.clone());
         Admission {
             us,
             welcome: engine.welcome(),
             voters: Voters::of(engine),
-            founders,
+            initial_members,
             initial,
             marks,
             known_peers: PeerRecorder::new(known_peers),
@@ -92,11 +93,11 @@ impl Admission {
             // Accept non-members too, since they may have a newer configuration (thesis §4.1).
             Role::Peer { from, to, directory, layout } if to == self.us.node && from != to => {
                 // A node that joined later has no initial members to compare.
-                let both_bootstrapped = !hello.founders.is_empty() && !self.founders.is_empty();
+                let both_bootstrapped = !hello.initial_members.is_empty() && !self.initial_members.is_empty();
                 if layout != self.us.layout {
                     Err(HandshakeRefusal::Layout { ours: self.us.layout })
-                } else if both_bootstrapped && hello.founders != self.founders {
-                    Err(HandshakeRefusal::Founders { ours: self.founders.clone() })
+                } else if both_bootstrapped && hello.initial_members != self.initial_members {
+                    Err(HandshakeRefusal::InitialMembers { ours: self.initial_members.clone() })
                 } else if initial.conflicts_with(self.initial) {
                     // Before its directory is recorded, so that it can return with the right state.
                     if self.copies.is_new(format!("{from} {initial}")) {
@@ -105,7 +106,7 @@ impl Admission {
                             self.initial
                         );
                     }
-                    Err(HandshakeRefusal::Founders { ours: self.founders.clone() })
+                    Err(HandshakeRefusal::InitialMembers { ours: self.initial_members.clone() })
                 } else if self.connected.get(&from).is_some_and(|address| *address != hello.address) {
                     self.log_copy(from, "is already connected from another address");
                     Err(HandshakeRefusal::Node { ours: self.us.node })

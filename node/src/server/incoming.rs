@@ -14,7 +14,7 @@ use std::time::Instant;
 use mio::event::Event as Readiness;
 use mio::net::TcpStream;
 use mio::{Registry, Token};
-use ordeal_client::audience::{Audience, Stranger};
+use ordeal_client::audience::{AdmitError, Audience};
 use ordeal_client::tls::{NodeTls, Stream};
 use ordeal_client::wire::{
     Answer, ClusterId, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId, RefusalReason, Reply,
@@ -160,9 +160,9 @@ impl Incoming {
     fn screen(&mut self, inbound: &mut Inbound, now: Instant) -> Result<(), End> {
         match self.audience.admit(inbound.connection.stream().socket()) {
             Ok(()) => Ok(()),
-            Err(Stranger::Gone) => Err(End::Closed),
-            Err(Stranger::Unknown(error)) => Err(End::Handshake(format!("its user is unknown: {error}"))),
-            Err(Stranger::User(user)) => {
+            Err(AdmitError::Gone) => Err(End::Closed),
+            Err(AdmitError::Unknown(error)) => Err(End::Handshake(format!("its user is unknown: {error}"))),
+            Err(AdmitError::User(user)) => {
                 if self.refused.is_new(format!("user {user}")) {
                     warn!(user, "connection of another user refused; hint: --share admits all local users");
                 }

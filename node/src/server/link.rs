@@ -40,7 +40,7 @@ pub(super) struct LocalNode {
     /// Our advertised address.
     pub(super) address: String,
     /// The initial members.
-    pub(super) founders: Vec<NodeId>,
+    pub(super) initial_members: Vec<NodeId>,
     pub(super) initial: InitialState,
     pub(super) marks: MarkRegistry,
 }
@@ -211,7 +211,7 @@ impl Link {
     }
 
     fn greet(&mut self, us: &LocalNode, now: Instant) {
-        let LocalNode { identity, directory, address, founders, initial, .. } = us;
+        let LocalNode { identity, directory, address, initial_members, initial, .. } = us;
         let phase = std::mem::replace(&mut self.phase, Phase::Backoff { until: now });
         let Phase::Connecting { mut connection, since } = phase else {
             unreachable!("only a connecting link sends a hello")
@@ -220,7 +220,7 @@ impl Link {
             Role::Peer { from: identity.node, to: self.to, directory: *directory, layout: identity.layout };
         let hello = Hello {
             address: Some(address.clone()),
-            founders: founders.clone(),
+            initial_members: initial_members.clone(),
             ..Hello::new(Some(identity.cluster), role)
         };
         let queued = connection.send(Kind::Hello, GroupId(initial.0), &hello, PEER_OUT_BYTES_MAX);
@@ -279,7 +279,7 @@ fn check_welcome(us: &LocalNode, to: NodeId, message: &Message) -> Result<(), En
                 decode(&message.body).map_err(|error| End::Body { kind: message.kind, error })?;
             let theirs = InitialState(message.group.0);
             Err(match refusal {
-                HandshakeRefusal::Founders { .. } if us.initial.conflicts_with(theirs) => {
+                HandshakeRefusal::InitialMembers { .. } if us.initial.conflicts_with(theirs) => {
                     End::InitialState { theirs }
                 }
                 HandshakeRefusal::Directory { newest } => End::Disowned { newest },

@@ -210,7 +210,7 @@ impl Server {
         let initial = InitialState::open(&config.dir, &us, config.join, &recovered)?;
         let first = first_members(config, &storage)?;
         let (directory, started_empty) = (storage.directory(), recovered.is_empty());
-        let founders: Vec<NodeId> = first.keys().copied().collect();
+        let initial_members: Vec<NodeId> = first.keys().copied().collect();
         let engine =
             EngineConfig { incarnation: incarnation(), directory, ..tuning.engine(config.engine(first)) };
         let mut engine = start_engine(resources.engine(engine), recovered, &config.members)?;
@@ -233,7 +233,7 @@ impl Server {
             identity: Identity { cluster: origin.cluster(), ..us },
             directory,
             address,
-            founders,
+            initial_members,
             initial,
             marks: monitor.marks().clone(),
         };
@@ -343,7 +343,7 @@ impl Server {
     /// Transfers all leaderships before shutdown, which saves an election timeout (thesis §3.10).
     fn transfer_leaderships(&mut self, events: &mut Events) -> Result<(), ServerError> {
         let until = Instant::now() + TRANSFER_TIMEOUT;
-        self.engine.handle(Input::HandOver);
+        self.engine.handle(Input::TransferLeaderships);
         while self.engine.is_transferring() && Instant::now() < until {
             self.turn(events)?;
         }
@@ -499,7 +499,7 @@ impl Server {
             self.engine.handle(Input::DiskFull);
         } else {
             info!("the log has space again");
-            self.engine.handle(Input::DiskHasRoom);
+            self.engine.handle(Input::DiskHasSpace);
         }
     }
 
@@ -575,7 +575,7 @@ impl Server {
                 }
                 Event::Control(command) => self.engine.handle(Input::Control(command)),
                 Event::Mark { from, mark } => self.monitor.marks().remember(from, mark),
-                Event::NodeHeartbeat(node) => self.engine.handle(Input::Beat(node)),
+                Event::NodeHeartbeat(node) => self.engine.handle(Input::NodeHeartbeat(node)),
                 Event::LongMessage(node) => self.engine.handle(Input::LongMessage(node)),
                 Event::Request { from, request } if request.body == RequestBody::Status => {
                     let uptime_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -627,13 +627,13 @@ impl Server {
         while let Some(output) = self.engine.poll() {
             match output {
                 Output::Send { to, group, message } => self.links.send(to, group, message),
-                Output::Letter { to, group, letter: envelope } => {
+                Output::Envelope { to, group, envelope } => {
                     self.links.send_best_effort(to, Kind::Move, group, &envelope);
                 }
                 Output::Control { to, command } => {
                     self.links.send_best_effort(to, Kind::Control, CONTROLLER, &Bytes::new(&command));
                 }
-                Output::Beat { to } => self.links.heartbeat(to),
+                Output::NodeHeartbeat { to } => self.links.heartbeat(to),
                 Output::Reply { to, answer } => {
                     self.incoming.reply(to, &answer, self.poll.registry(), &mut self.received);
                 }
@@ -683,8 +683,8 @@ impl Store for Storage {
         Storage::mark(self)
     }
 
-    fn make_room(&mut self) -> Result<bool, StorageError> {
-        Storage::make_room(self)
+    fn reclaim_space(&mut self) -> Result<bool, StorageError> {
+        Storage::reclaim_space(self)
     }
 
     fn log_disk_bytes(&self) -> u64 {

@@ -204,7 +204,7 @@ fn step_parts(step: Step<'_>) -> (StepHead, &[u8]) {
         Step::ExportCancel => (StepHead::ExportCancel, &[]),
         Step::Unfreeze => (StepHead::Unfreeze, &[]),
         Step::ImportBegin { epoch, from } => (StepHead::ImportBegin { epoch, from }, &[]),
-        Step::Parcel { bytes } => (StepHead::Chunk { bytes: bytes.len() }, bytes),
+        Step::Chunk { bytes } => (StepHead::Chunk { bytes: bytes.len() }, bytes),
         Step::Adopt { seal, bytes } => (StepHead::Adopt { seal, bytes: bytes.len() }, bytes),
         Step::Refuse { epoch } => (StepHead::Refuse { epoch }, &[]),
     }

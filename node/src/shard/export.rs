@@ -87,7 +87,7 @@ impl Export {
 
     /// How many changes are left to be sent, counted up to a limit; a long value counts for several.
     pub(super) fn left(&self, kv: &Kv, cursor: &Cursor, limit: usize) -> usize {
-        let Cursor::Changes { upto, part, told: watch_mark } = cursor else { return limit };
+        let Cursor::Changes { upto, part, watch_mark } = cursor else { return limit };
         let mut left = 0;
         for event in kv.history().behind(*watch_mark) {
             if left >= limit {
@@ -129,7 +129,7 @@ impl Export {
         let to = match from {
             Cursor::Items { after } => packing.items(kv, after.as_deref()),
             Cursor::Sessions { after } => packing.sessions(kv, *after, self.begun),
-            Cursor::Changes { upto, part, told: watch_mark } => {
+            Cursor::Changes { upto, part, watch_mark } => {
                 // Start with whichever stream lags more. Near the end, both fit one chunk.
                 let history_first = watch_mark.version.index <= *upto || watch_mark.version.epoch < epoch;
                 let mut watch_mark = *watch_mark;
@@ -140,7 +140,7 @@ impl Export {
                 if !history_first {
                     watch_mark = packing.history(kv, watch_mark);
                 }
-                Cursor::Changes { upto, part, told: watch_mark }
+                Cursor::Changes { upto, part, watch_mark }
             }
         };
         let mut bytes = Vec::with_capacity(packing.contents.len() + 256);
@@ -205,7 +205,7 @@ impl Packing {
         }
         match last {
             Some(last) => Cursor::Sessions { after: Some(last) },
-            None => Cursor::Changes { upto: begun, part: None, told: Mark::BEGINNING },
+            None => Cursor::Changes { upto: begun, part: None, watch_mark: Mark::BEGINNING },
         }
     }
 

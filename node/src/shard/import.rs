@@ -57,8 +57,8 @@ impl Contents {
                 Piece::Removed(key) => removed.push(key.to_vec()),
                 Piece::Session(id, session) => sessions.push((id, session)),
                 Piece::Floor(now) => floor = now,
-                Piece::Event(key, made, version, part) => {
-                    events.extend(event_of(key, &made, version, part, None));
+                Piece::Event(key, new_value, version, part) => {
+                    events.extend(event_of(key, &new_value, version, part, None));
                 }
             }
             Ok(())
@@ -107,12 +107,12 @@ fn read_pieces<'a>(
                 Piece::Session(id, session)
             }
             Record::History { floor } => Piece::Floor(floor),
-            Record::Event { made: NewValue::Current, .. } => {
+            Record::Event { new_value: NewValue::Current, .. } => {
                 return Err(SnapshotError::Nonsense("a change without its value"));
             }
-            Record::Event { key, made, version, part } => {
+            Record::Event { key, new_value, version, part } => {
                 check(key)?;
-                Piece::Event(key, made, version, part)
+                Piece::Event(key, new_value, version, part)
             }
             Record::Head { .. }
             | Record::Shard { .. }

@@ -256,10 +256,10 @@ impl Held {
             export.note(version.index, Changed::Session(session));
         }
         match (reply, op) {
-            (Reply::Written { made, .. }, _) if *made == version => {
+            (Reply::Written { created, .. }, _) if *created == version => {
                 export.note(version.index, Changed::Key(key.into()));
             }
-            (Reply::Txn { made, succeeded, .. }, Op::Txn(bytes)) if *made == version => {
+            (Reply::Txn { created, succeeded, .. }, Op::Txn(bytes)) if *created == version => {
                 let txn = Txn::from_bytes(bytes).expect("the write was just applied");
                 for op in txn.branch(*succeeded).iter().filter(|op| !op.is_read()) {
                     export.note(version.index, Changed::Key(op.key().into()));

@@ -46,7 +46,7 @@ pub enum Cursor {
         /// Progress within the next entry's changes, if they were split.
         part: Option<Part>,
         /// Position in the watch history.
-        told: Mark,
+        watch_mark: Mark,
     },
 }
 
@@ -101,7 +101,7 @@ pub enum Step<'a> {
         from: GroupId,
     },
     /// Recipient: apply a chunk.
-    Parcel {
+    Chunk {
         /// The encoded chunk.
         bytes: &'a [u8],
     },
@@ -122,7 +122,7 @@ pub enum Step<'a> {
 impl<'a> Step<'a> {
     /// The step that applies an encoded chunk.
     pub(crate) fn chunk(bytes: &'a [u8]) -> Self {
-        Step::Parcel { bytes }
+        Step::Chunk { bytes }
     }
 }
 
@@ -207,6 +207,6 @@ pub struct Chunk {
     pub from: Cursor,
     /// Where it ends; equal to `from` if nothing is left.
     pub to: Cursor,
-    /// The payload for [`Step::Parcel`] or [`Step::Adopt`].
+    /// The payload for [`Step::Chunk`] or [`Step::Adopt`].
     pub bytes: Vec<u8>,
 }

@@ -56,7 +56,7 @@ pub(super) enum Record<'a> {
         #[serde(borrow)]
         key: &'a Bytes,
         #[serde(borrow)]
-        made: NewValue<'a>,
+        new_value: NewValue<'a>,
         version: Version,
         part: u32,
     },
@@ -128,13 +128,13 @@ pub(super) fn push_session<'a>(
 /// Adds a change. `is_current` means that it is the key's current value.
 pub(super) fn push_event(sink: &mut impl Sink, event: &Event, is_current: bool) {
     let item = event.item();
-    let made = match is_current {
+    let new_value = match is_current {
         true => NewValue::Current,
         false if event.is_removal() => NewValue::Nothing,
         false => NewValue::Value(Bytes::new(item.value())),
     };
-    let (key, version, part) = (Bytes::new(item.key()), item.version(), event.mark().told);
-    push(sink, &Record::Event { key, made, version, part });
+    let (key, version, part) = (Bytes::new(item.key()), item.version(), event.mark().delivered);
+    push(sink, &Record::Event { key, new_value, version, part });
 }
 
 /// Adds a shard's retained history. Its items must come first.
@@ -161,18 +161,18 @@ pub(super) fn push_history(sink: &mut impl Sink, kv: &Kv) {
 /// Decodes a change. Returns `None` if it refers to a current value that does not exist.
 pub(super) fn event_of(
     key: &[u8],
-    made: &NewValue<'_>,
+    new_value: &NewValue<'_>,
     version: Version,
     part: u32,
     kv: Option<&Kv>,
 ) -> Option<Event> {
-    let item = match made {
+    let item = match new_value {
         NewValue::Value(value) => Item::new(key, value, version),
         NewValue::Nothing => Item::new(key, &[], version),
         // Copy, so that the history does not pin a whole run.
         NewValue::Current => kv?.item(key).filter(|item| item.version() == version)?.alone(),
     };
-    Some(Event::new(item, matches!(made, NewValue::Nothing), part))
+    Some(Event::new(item, matches!(new_value, NewValue::Nothing), part))
 }
 
 /// The items of a run.

@@ -196,10 +196,10 @@ impl Machine {
             Record::Event { .. } if mutant("watch-history-not-restored") && matches!(at, At::Held(_)) => {
                 Ok(at)
             }
-            Record::Event { key, made, version, part } => {
+            Record::Event { key, new_value, version, part } => {
                 let shards = self.shards;
                 let (shard, kv) = self.kv_at(at)?;
-                let event = event_of(key, &made, version, part, Some(kv))
+                let event = event_of(key, &new_value, version, part, Some(kv))
                     .filter(|event| shard_of(event.item().key(), shards) == shard)
                     .ok_or(SnapshotError::Nonsense("a change does not belong to its shard"))?;
                 let fits = kv.push_event(event);

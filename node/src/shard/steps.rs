@@ -41,7 +41,7 @@ impl Machine {
                 }
             }
             Step::ImportBegin { epoch, from } => return self.import_begin(shard, id, epoch, from),
-            Step::Parcel { bytes } => self.apply_chunk(index, shard, id, bytes),
+            Step::Chunk { bytes } => self.apply_chunk(index, shard, id, bytes),
             Step::Adopt { seal, bytes } => return self.adopt(index, shard, id, seal, bytes),
             Step::Refuse { epoch } => return self.refuse(shard, id, epoch),
         }

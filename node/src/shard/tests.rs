@@ -76,7 +76,7 @@ fn commands_reach_their_shard_or_are_refused_when_it_is_not_owned() {
         refused.clone(),
         refused.clone(),
         Reply::Refused(RefusalReason::SessionUnknown),
-        Reply::Written { made: version(11), replaced: Some(version(7)) },
+        Reply::Written { created: version(11), replaced: Some(version(7)) },
         Reply::SessionOpened(SessionId(12)),
     ];
     assert_eq!(replies, expected);
@@ -142,7 +142,7 @@ fn a_snapshot_holds_the_whole_state() {
     let mut machine = machine;
     let retry = append(1, 2, &key_of(0), "y");
     let replies = [&mut machine, &mut restored].map(|machine| run(machine, [retry.clone()]));
-    assert_eq!(replies[0], [Reply::Written { made: version(7), replaced: Some(version(3)) }]);
+    assert_eq!(replies[0], [Reply::Written { created: version(7), replaced: Some(version(3)) }]);
     assert_eq!(replies[0], replies[1]);
     assert_eq!(restored, machine);
     assert_eq!(restored.read(key_of(0).as_bytes()), Reply::Value(Some((b"xy".to_vec(), version(7)))));

@@ -107,7 +107,7 @@ fn expected() -> Vec<Change> {
         let value = value.map(|value| value.as_bytes().to_vec());
         Change { key: keys[key].clone(), value, mark }
     };
-    let within = |delivered| Mark { version: Version { epoch: 1, index: 5 }, told: delivered };
+    let within = |delivered| Mark { version: Version { epoch: 1, index: 5 }, delivered };
     vec![
         change(0, Some("a"), whole(1, 2)),
         change(1, Some("b"), whole(1, 3)),

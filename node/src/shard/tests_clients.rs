@@ -201,9 +201,9 @@ impl Clients {
             assert_eq!(*first, reply, "a retry gets the original reply");
             return;
         }
-        let made = Version { epoch, index: machine.applied() };
+        let created = Version { epoch, index: machine.applied() };
         write.first = Some(reply.clone());
-        let expected = effect(&mut self.expected_data, &write.key, &write.op, made);
+        let expected = effect(&mut self.expected_data, &write.key, &write.op, created);
         assert_eq!(reply, expected, "the write just took effect on the expected state");
     }
 
@@ -233,17 +233,17 @@ fn effect(
     expected_data: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>,
     key: &[u8],
     op: &WriteOp,
-    made: Version,
+    created: Version,
 ) -> Reply {
     let found = expected_data.get(key).cloned();
     let replaced = found.as_ref().map(|(_, version)| *version);
-    assert!(replaced < Some(made), "a key's versions must increase");
+    assert!(replaced < Some(created), "a key's versions must increase");
     let after = match op {
         WriteOp::Put(value) => value.clone(),
         WriteOp::Append(tail) => [found.map_or(Vec::new(), |(value, _)| value), tail.clone()].concat(),
         WriteOp::Delete => {
             expected_data.remove(key);
-            return Reply::Written { made, replaced };
+            return Reply::Written { created, replaced };
         }
         WriteOp::Cas { expected, new } => {
             if found.as_ref().map(|(value, _)| value) != expected.as_ref() {
@@ -252,14 +252,14 @@ fn effect(
             new.clone()
         }
         WriteOp::Txn(bytes) => {
-            return transact(expected_data, &Txn::from_bytes(bytes).expect("a valid transaction"), made);
+            return transact(expected_data, &Txn::from_bytes(bytes).expect("a valid transaction"), created);
         }
     };
-    expected_data.insert(key.to_vec(), (after, made));
-    Reply::Written { made, replaced }
+    expected_data.insert(key.to_vec(), (after, created));
+    Reply::Written { created, replaced }
 }
 
-fn transact(expected_data: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>, txn: &Txn, made: Version) -> Reply {
+fn transact(expected_data: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>, txn: &Txn, created: Version) -> Reply {
     let holds = |compare: &Compare| {
         let current = expected_data.get(&compare.key);
         let order = match &compare.with {
@@ -281,11 +281,11 @@ fn transact(expected_data: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>, txn: &Txn
             TxnOp::Append { tail, .. } => WriteOp::Append(tail.clone()),
             TxnOp::Delete { .. } => WriteOp::Delete,
         };
-        match effect(expected_data, op.key(), &write, made) {
+        match effect(expected_data, op.key(), &write, created) {
             Reply::Written { replaced, .. } => TxnResult::Written { replaced },
             other => panic!("{other:?} to a plain write"),
         }
     };
     let results = if succeeded { &txn.then } else { &txn.otherwise }.iter().map(&mut one).collect();
-    Reply::Txn { succeeded, made, results }
+    Reply::Txn { succeeded, created, results }
 }

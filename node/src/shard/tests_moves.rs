@@ -96,8 +96,8 @@ fn a_shard_moves_with_its_sessions_and_versions_keep_increasing() {
     // A write during the copy migrates with its cached reply, however late it is.
     let late = append(1, 13, 12, key, "y");
     let written = answer(&mut one, &late);
-    let Reply::Written { made, replaced } = written else { panic!("the shard is served") };
-    assert!(replaced < Some(made));
+    let Reply::Written { created, replaced } = written else { panic!("the shard is served") };
+    assert!(replaced < Some(created));
     steps(&mut one, 1, &[Step::Freeze]);
     let frozen = Reply::Refused(RefusalReason::Frozen { shard: SHARD });
     assert_eq!([answer(&mut one, &late), one.read(key)], [frozen.clone(), frozen]);
@@ -106,7 +106,7 @@ fn a_shard_moves_with_its_sessions_and_versions_keep_increasing() {
     assert_eq!(answer(&mut two, &late), written, "a retry at the new owner is answered as before");
     let next = answer(&mut two, &append(1, 14, 13, key, "z"));
     let version = Version { epoch: 2, index: two.applied() };
-    assert_eq!(next, Reply::Written { made: version, replaced: Some(made) });
+    assert_eq!(next, Reply::Written { created: version, replaced: Some(created) });
     assert_eq!(two.read(key), Reply::Value(Some((b"xyz".to_vec(), version))));
     let Reply::SessionOpened(other) = answer(&mut two, &Command::OpenSession { shard: SHARD }.encode())
     else {

@@ -186,9 +186,9 @@ impl<S: SnapshotFiles> Journal<S> {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub fn make_room(&mut self) -> Result<bool, StorageError> {
+    pub fn reclaim_space(&mut self) -> Result<bool, StorageError> {
         let has_space = unless_full(self.wal.reclaim().map_err(StorageError::from))
-            .and_then(|()| Ok(self.wal.has_room()?));
+            .and_then(|()| Ok(self.wal.has_space()?));
         self.failed |= has_space.is_err();
         self.log_repaired();
         has_space

@@ -270,13 +270,13 @@ impl Storage {
     /// Frees obsolete data and returns whether there is space for further writes.
     ///
     /// # Errors
-    /// See [`Journal::make_room`].
-    pub fn make_room(&mut self) -> Result<bool, StorageError> {
+    /// See [`Journal::reclaim_space`].
+    pub fn reclaim_space(&mut self) -> Result<bool, StorageError> {
         self.journal.set_segment_bytes_max(self.segment_limit.0.load(Ordering::Relaxed));
         if self.is_tight.load(Ordering::Relaxed) {
             self.journal.shrink()?;
         }
-        self.journal.make_room()
+        self.journal.reclaim_space()
     }
 
     /// Bytes of the log on disk, the segment that is prepared for later included.
@@ -285,7 +285,7 @@ impl Storage {
         self.journal.log_disk_bytes()
     }
 
-    /// Returns a handle that takes effect at the next [`Storage::make_room`].
+    /// Returns a handle that takes effect at the next [`Storage::reclaim_space`].
     pub(crate) fn segment_limit(&self) -> SegmentLimit {
         self.segment_limit.clone()
     }

@@ -20,7 +20,7 @@ impl Wal {
     ///
     /// # Errors
     /// As [`Wal::commit`], except for lack of space.
-    pub fn has_room(&mut self) -> Result<bool, WalError> {
+    pub fn has_space(&mut self) -> Result<bool, WalError> {
         self.check_poison()?;
         self.check_spare()?;
         self.prepare_ahead();

@@ -61,7 +61,7 @@ pub(crate) fn cite_source(operations: &[&Operation], anomaly: &mut Anomaly) {
     let culprit = operations[at];
     let seen = culprit.claim().and_then(|claim| claim.seen);
     let by_version =
-        |seen| operations.iter().copied().find(|op| op.claim().is_some_and(|c| c.made == Some(seen)));
+        |seen| operations.iter().copied().find(|op| op.claim().is_some_and(|c| c.created == Some(seen)));
     let source = seen
         .and_then(by_version)
         .or_else(|| register::possible_sources(operations, culprit, &[]).first().copied())

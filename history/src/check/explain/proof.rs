@@ -32,7 +32,7 @@ pub struct Proof {
     pub open: Vec<OpId>,
     /// The longest order of `core`. The first blocked operation is the culprit. `None` if `core` is too
     /// large.
-    pub impasse: Option<Frontier>,
+    pub frontier: Option<Frontier>,
 }
 
 impl Proof {
@@ -61,7 +61,7 @@ impl Proof {
             .or_else(|| of_certificate(history, certificate, culprit.id))
             .or_else(|| of_prefix(false))
             .or_else(|| of_prefix(true))?;
-        if let Some(found) = proof.impasse.as_mut().filter(|_| operations.len() <= SEARCHED_MAX) {
+        if let Some(found) = proof.frontier.as_mut().filter(|_| operations.len() <= SEARCHED_MAX) {
             let guess = operations.iter().position(|op| op.id == culprit.id);
             found.prefix = frontier::prefix(&operations, guess).filter(|&(_, first)| first == culprit.id);
         }
@@ -81,7 +81,7 @@ impl Proof {
         Some(Proof {
             core: core.iter().map(|(id, _)| *id).collect(),
             open: core.iter().filter(|(_, entry)| entry.returned.is_none()).map(|(id, _)| *id).collect(),
-            impasse: if core.len() > CORE_MAX {
+            frontier: if core.len() > CORE_MAX {
                 None
             } else {
                 Some(frontier::blocking(history, core, words, culprit)?)
@@ -92,7 +92,7 @@ impl Proof {
 
 fn of_certificate(history: &History, certificate: &Certificate, culprit: OpId) -> Option<Proof> {
     let mut proof = Proof::new(history, certificate.core(history)?, certificate.words(), culprit)?;
-    if let Some(frontier) = &mut proof.impasse {
+    if let Some(frontier) = &mut proof.frontier {
         frontier.base = certificate.base();
     }
     Some(proof)
@@ -109,7 +109,7 @@ fn of_named(
         return None;
     }
     let verified = |core, words: &[Value]| {
-        Proof::new(history, core, words, named[0].id).filter(|proof| proof.impasse.is_some())
+        Proof::new(history, core, words, named[0].id).filter(|proof| proof.frontier.is_some())
     };
     if !has_appends {
         return [false, true]

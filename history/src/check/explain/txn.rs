@@ -125,7 +125,7 @@ impl<'a> Facts<'a> {
 
     fn record_versions(&mut self, operation: &'a Operation, txn: &'a KeyTxn, ret: &'a KeyTxnRet) {
         let Some(ns) = operation.answered_ns() else { return };
-        for (key, version) in made(txn, ret) {
+        for (key, version) in created_versions(txn, ret) {
             self.writers.entry((key, version)).or_insert(operation);
             let until = self.highest_versions.entry(key).or_default();
             let highest = until.last().copied().filter(|(_, highest, _)| *highest > version);
@@ -188,7 +188,7 @@ impl<'a> Facts<'a> {
         };
         seen.keys().find_map(|key| {
             let writer = *self.writers.get(&(key, version_of(key)?))?;
-            let all = made(txn_of(writer)?, ret_of(writer)?);
+            let all = created_versions(txn_of(writer)?, ret_of(writer)?);
             let missed = all.into_iter().find(|(other, version)| {
                 // An absent key may have been deleted since.
                 version_of(other).is_some_and(|current| current < *version)
@@ -219,7 +219,7 @@ impl<'a> Facts<'a> {
         txn: &KeyTxn,
         ret: &KeyTxnRet,
     ) -> Option<Classification<'a>> {
-        made(txn, ret).into_iter().find_map(|(key, version)| {
+        created_versions(txn, ret).into_iter().find_map(|(key, version)| {
             let other = *self.writers.get(&(key, version)).filter(|other| other.id != culprit.id)?;
             let sentence = format!(
                 "{} on {}: {}, but both it and transaction {} by {} created version {version} of {key}",
@@ -310,10 +310,12 @@ fn txn_writes(txn: &KeyTxn) -> bool {
 }
 
 /// The versions that a completed transaction created.
-fn made<'a>(txn: &'a KeyTxn, ret: &KeyTxnRet) -> Vec<(&'a Value, Version)> {
-    let each = txn.branch(ret.succeeded).iter().zip(&ret.told);
+fn created_versions<'a>(txn: &'a KeyTxn, ret: &KeyTxnRet) -> Vec<(&'a Value, Version)> {
+    let each = txn.branch(ret.succeeded).iter().zip(&ret.results);
     each.filter_map(|(op, result)| match (op, result) {
-        (TxnOp::Put(key, _) | TxnOp::Append(key, _), OpResult::Made(Some(version))) => Some((key, *version)),
+        (TxnOp::Put(key, _) | TxnOp::Append(key, _), OpResult::Created(Some(version))) => {
+            Some((key, *version))
+        }
         (_, _) => None,
     })
     .collect()

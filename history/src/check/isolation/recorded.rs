@@ -83,9 +83,9 @@ fn steps(operation: &Operation) -> Result<Vec<(&str, Step<'_>)>, InputError> {
     let unsupported = || InputError::Unsupported(operation.id.0);
     let read = |at: usize| match operation.answer()? {
         Answer::Value(value) => value.as_ref(),
-        Answer::Txn(result) => match result.told.get(at)? {
+        Answer::Txn(result) => match result.results.get(at)? {
             OpResult::Value(seen) => seen.as_ref().map(|(value, _)| value),
-            OpResult::Made(_) => None,
+            OpResult::Created(_) => None,
         },
         _ => None,
     };

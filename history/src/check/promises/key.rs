@@ -179,7 +179,7 @@ fn add_txn<'a>(keys: &mut BTreeMap<&'a str, Key<'a>>, operation: &'a Operation, 
             });
             match op {
                 TxnOp::Get(_) => {
-                    if let Some(OpResult::Value(found)) = taken.and_then(|ret| ret.told.get(index))
+                    if let Some(OpResult::Value(found)) = taken.and_then(|ret| ret.results.get(index))
                         && is_untouched
                     {
                         let role = if is_read_only { Role::Read } else { Role::Comparison };

@@ -173,11 +173,11 @@ impl<'a> Scheduler<'a> {
         let (mut dependencies, mut successors) = (Vec::new(), vec![None; versions.len()]);
         for (node, step) in steps.iter().enumerate() {
             dependencies.extend(step.previous.map(|previous| (node, previous)));
-            dependencies.extend(step.creates.map(|made| (end(made), node)));
+            dependencies.extend(step.creates.map(|created| (end(created), node)));
             let Requirement::Version(found) = step.requirement else { continue };
             dependencies.extend(versions[found].writer.map(|writer| (node, writer)));
             dependencies.push(if step.creates.is_some() { (node, end(found)) } else { (end(found), node) });
-            if let Some(conflicting) = step.creates.and_then(|made| successors[found].replace(made)) {
+            if let Some(conflicting) = step.creates.and_then(|created| successors[found].replace(created)) {
                 return Err(Failure::Fork(
                     node,
                     versions[conflicting].writer.expect("a successor has a writer"),
@@ -329,8 +329,8 @@ impl<'a> Scheduler<'a> {
             Some(_) => self.log.len(),
             None => self.earliest_position(step).max(found.map_or(0, |version| self.position_of(version))),
         };
-        if let Some(made) = step.creates {
-            self.timelines[step.key].push(made);
+        if let Some(created) = step.creates {
+            self.timelines[step.key].push(created);
         }
     }
 

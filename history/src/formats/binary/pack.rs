@@ -167,7 +167,7 @@ impl Packer {
     }
 
     fn claim(&mut self, claim: &Claim) {
-        let versions = [claim.made, claim.replaced, claim.seen];
+        let versions = [claim.created, claim.replaced, claim.seen];
         let bits = versions.iter().enumerate().map(|(at, version)| u8::from(version.is_some()) << at);
         self.bytes.push(bits.sum());
         for version in versions.into_iter().flatten() {
@@ -380,5 +380,5 @@ fn claim(bytes: &mut &[u8]) -> Unpacked<Claim> {
         }
         Ok(Some(Version { epoch: number(bytes)?, index: number(bytes)? }))
     };
-    Ok(Versions { made: version(1)?, replaced: version(2)?, seen: version(4)? }.into())
+    Ok(Versions { created: version(1)?, replaced: version(2)?, seen: version(4)? }.into())
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::export_txn::TxnExport;
 use super::line::{
-    CLIENT_FIELD, EXACT_FIELD, FINAL_FIELD, FOUND_FIELD, ID_FIELD, Kind, Line, MADE_FIELD, REPLACED_FIELD,
+    CLIENT_FIELD, CREATED_FIELD, EXACT_FIELD, FINAL_FIELD, FOUND_FIELD, ID_FIELD, Kind, Line, REPLACED_FIELD,
     SEEN_FIELD,
 };
 use super::order::InOrder;
@@ -248,7 +248,7 @@ impl Export {
             _ => ok,
         };
         for (name, version) in
-            [(MADE_FIELD, claim.made), (REPLACED_FIELD, claim.replaced), (SEEN_FIELD, claim.seen)]
+            [(CREATED_FIELD, claim.created), (REPLACED_FIELD, claim.replaced), (SEEN_FIELD, claim.seen)]
         {
             line.others.extend(version.map(|version| (name.to_owned(), Form::Text(version.to_string()))));
         }

@@ -30,12 +30,12 @@ impl TxnExport {
 
     pub(super) fn result(&self, tag: &str, txn: &KeyTxn, ret: &KeyTxnRet) -> Form {
         let is_plain = is_plain(txn) && ret.succeeded;
-        let results = txn.branch(ret.succeeded).iter().zip(&ret.told).map(|(op, result)| {
+        let results = txn.branch(ret.succeeded).iter().zip(&ret.results).map(|(op, result)| {
             let (value, version) = match result {
                 OpResult::Value(seen) => {
                     (seen.as_ref().map(|seen| &seen.0), seen.as_ref().and_then(|seen| seen.1))
                 }
-                OpResult::Made(version) => (value_of(op), *version),
+                OpResult::Created(version) => (value_of(op), *version),
             };
             if is_plain {
                 return self.micro_op(tag, op, value, version);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::layout::Values;
-use super::line::{FOUND_FIELD, Function, Line, MADE_FIELD, REPLACED_FIELD, SEEN_FIELD};
+use super::line::{CREATED_FIELD, FOUND_FIELD, Function, Line, REPLACED_FIELD, SEEN_FIELD};
 use super::operations::{Matcher, Op, Step};
 use super::txn::{MicroOp, element, list_text, version};
 use crate::display::Status;
@@ -371,8 +371,11 @@ impl Decoder {
             return Ok(Outcome::Ok(answer, Claim::default()));
         }
         let field = |name| line.other(name).map_or(Ok(None), version);
-        let claim =
-            Versions { made: field(MADE_FIELD)?, replaced: field(REPLACED_FIELD)?, seen: field(SEEN_FIELD)? };
+        let claim = Versions {
+            created: field(CREATED_FIELD)?,
+            replaced: field(REPLACED_FIELD)?,
+            seen: field(SEEN_FIELD)?,
+        };
         Ok(Outcome::Ok(answer, claim.into()))
     }
 }

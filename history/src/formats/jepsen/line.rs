@@ -13,7 +13,7 @@ pub(super) const FINAL_FIELD: &str = "final?";
 pub(super) const FOUND_FIELD: &str = "ordeal/found";
 /// The client behind a renumbered process.
 pub(crate) const CLIENT_FIELD: &str = "ordeal/client";
-pub(super) const MADE_FIELD: &str = "ordeal/made";
+pub(super) const CREATED_FIELD: &str = "ordeal/made";
 pub(super) const REPLACED_FIELD: &str = "ordeal/replaced";
 pub(super) const SEEN_FIELD: &str = "ordeal/seen";
 /// The id of an operation of one of our own files. It is never written.

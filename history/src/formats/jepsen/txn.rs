@@ -170,7 +170,7 @@ impl TxnDecoder {
             .iter()
             .map(|form| compare(op, form))
             .collect::<Result<_, _>>()?;
-        let ret = results.map(|_| TxnRet { succeeded, told: if succeeded { then.1 } else { or_else.1 } });
+        let ret = results.map(|_| TxnRet { succeeded, results: if succeeded { then.1 } else { or_else.1 } });
         Ok((Txn { compares, then: then.0, or_else: or_else.0 }, ret))
     }
 
@@ -191,7 +191,7 @@ impl TxnDecoder {
             (Function::Write, Some(value)) => TxnOp::Put(key, value),
             _ => TxnOp::Delete(key),
         };
-        Ok((write, OpResult::Made(version)))
+        Ok((write, OpResult::Created(version)))
     }
 }
 
@@ -219,10 +219,10 @@ pub(crate) fn find_unknown_version<'a, K: Hash + Eq + 'a, V: 'a>(
     let mut reported_at: HashMap<(&K, Version), u64> = HashMap::new();
     for (txn, _, returned) in trace.clone() {
         let Some((ns, ret)) = returned else { continue };
-        for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
+        for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.results) {
             let version = match result {
                 OpResult::Value(seen) => seen.as_ref().and_then(|(_, version)| *version),
-                OpResult::Made(version) => *version,
+                OpResult::Created(version) => *version,
             };
             if let Some(version) = version {
                 let first = reported_at.entry((op.key(), version)).or_insert(ns);

@@ -34,7 +34,7 @@ fn now(rig: &mut Rig, at: NodeId, key: &str) -> Mark {
 }
 
 fn mark_of(reply: &Reply) -> Mark {
-    let Reply::Written { made: version, .. } = *reply else { panic!("not written: {reply:?}") };
+    let Reply::Written { created: version, .. } = *reply else { panic!("not written: {reply:?}") };
     Mark::after(version)
 }
 

@@ -23,10 +23,10 @@ fn a_write_and_its_retry_get_the_same_reply() {
     let leader = rig.elect();
     let session = rig.session(leader, "a");
     let first = rig.call(leader, append(session, 1, "a", "x"));
-    let made = Version { epoch: 1, index: session.0 + 1 };
-    assert_eq!(first, [Reply::Written { made, replaced: None }]);
+    let created = Version { epoch: 1, index: session.0 + 1 };
+    assert_eq!(first, [Reply::Written { created, replaced: None }]);
     assert_eq!(rig.call(leader, append(session, 1, "a", "x")), first);
-    assert_eq!(rig.call(leader, read("a", ReadLevel::Linearizable)), [value("x", made.index)]);
+    assert_eq!(rig.call(leader, read("a", ReadLevel::Linearizable)), [value("x", created.index)]);
 }
 
 /// The first attempt has replaced the expected value, so the retry must not be compared with the state.
@@ -57,8 +57,8 @@ fn duplicates_in_the_log_apply_once() {
     rig.settle();
     let replies = copies.map(|id| rig.replies_to(id));
     let written = |index| Version { epoch: 1, index: session.0 + index };
-    let first = [Reply::Written { made: written(1), replaced: None }];
-    let second = [Reply::Written { made: written(2), replaced: Some(written(1)) }];
+    let first = [Reply::Written { created: written(1), replaced: None }];
+    let second = [Reply::Written { created: written(2), replaced: Some(written(1)) }];
     assert_eq!(replies.each_ref().map(Vec::as_slice), [&first, &second, &first, &second, &first]);
     assert_eq!(rig.call(leader, read("a", ReadLevel::Linearizable)), [value("12", session.0 + 2)]);
 }

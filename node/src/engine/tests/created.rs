@@ -204,7 +204,7 @@ fn a_restart_recovers_the_group_without_the_controller() {
 fn no_member_votes_before_its_bootstrap_is_durable() {
     let mut rig = cluster();
     let vote_request =
-        || Message::RequestVote { term: 2, last: LogId::new(1, 1), pre: false, handed_over: false };
+        || Message::RequestVote { term: 2, last: LogId::new(1, 1), pre: false, is_transfer: false };
     let input = || Input::Peer { from: NodeId(5), group: G3, message: vote_request() };
     let engine = |rig: &mut Rig, input| rig.engines.get_mut(&N4).expect("a node").handle(input);
     engine(&mut rig, input());
@@ -238,7 +238,7 @@ fn a_recreated_directory_does_not_bootstrap_the_group() {
     until(&mut rig, |rig| rig.engines[&N4].configuration().number >= number);
     assert!(rig.engines[&N4].member(G3).is_none());
     let vote_request =
-        Message::RequestVote { term: 99, last: LogId::new(99, 98), pre: false, handed_over: false };
+        Message::RequestVote { term: 99, last: LogId::new(99, 98), pre: false, is_transfer: false };
     rig.engines.get_mut(&N4).expect("a node").handle(Input::Peer {
         from: NodeId(5),
         group: G3,

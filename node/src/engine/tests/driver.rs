@@ -17,12 +17,12 @@ fn batch_of(outputs: &[Output]) -> (BatchTicket, Vec<GroupId>) {
         .filter_map(|output| match output {
             Output::Persist(batch) => Some(batch),
             Output::Send { .. }
-            | Output::Beat { .. }
+            | Output::NodeHeartbeat { .. }
             | Output::TakeSnapshot(_)
             | Output::StoreSnapshot(_)
             | Output::RestoreSnapshot(_)
             | Output::Reply { .. }
-            | Output::Letter { .. }
+            | Output::Envelope { .. }
             | Output::Control { .. }
             | Output::Welcome
             | Output::Discard(_)
@@ -84,7 +84,7 @@ fn only_an_issued_batch_can_become_durable() {
 #[test]
 fn a_vote_waits_for_the_disk() {
     let mut rig = Rig::new(3, 1);
-    let vote_request = |pre| Message::RequestVote { term: 1, last: LogId::ZERO, pre, handed_over: false };
+    let vote_request = |pre| Message::RequestVote { term: 1, last: LogId::ZERO, pre, is_transfer: false };
     let input = |message| Input::Peer { from: NodeId(2), group: GroupId(1), message };
     rig.engines.get_mut(&N1).expect("a node").handle(input(vote_request(false)));
     let outputs = rig.turn(N1);
@@ -102,7 +102,7 @@ fn a_vote_waits_for_the_disk() {
 fn messages_from_self_and_for_unknown_groups_are_ignored() {
     let mut rig = Rig::new(3, 1);
     for (from, group) in [(1, 1), (2, 7), (2, 9)] {
-        let message = Message::RequestVote { term: 1, last: LogId::ZERO, pre: false, handed_over: false };
+        let message = Message::RequestVote { term: 1, last: LogId::ZERO, pre: false, is_transfer: false };
         let input = Input::Peer { from: NodeId(from), group: GroupId(group), message };
         rig.engines.get_mut(&N1).expect("a node").handle(input);
         assert_eq!(rig.turn(N1), [], "n{from} in g{group}");

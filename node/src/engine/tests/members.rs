@@ -75,7 +75,7 @@ fn a_stopping_node_transfers_its_leaderships() {
     }
     let old = leader(&rig, group).expect("a leader");
     (0..10).for_each(|_| rig.tick());
-    rig.engines.get_mut(&old).expect("a node").handle(Input::HandOver);
+    rig.engines.get_mut(&old).expect("a node").handle(Input::TransferLeaderships);
     rig.settle();
     let new = leader(&rig, group).expect("no tick was needed");
     assert_ne!(new, old);
@@ -234,7 +234,7 @@ fn a_voter_that_replies_but_stores_nothing_does_not_count() {
     for body in [&remove, &RequestBody::Transfer { group: DATA, to: Some(full) }] {
         assert_refused(&decide(&mut rig, body), &format!("{full} stores no new entries"));
     }
-    rig.engines.get_mut(&full).expect("a node").handle(Input::DiskHasRoom);
+    rig.engines.get_mut(&full).expect("a node").handle(Input::DiskHasSpace);
     assert_eq!(decide(&mut rig, &remove), Reply::Members { done: false });
 }
 

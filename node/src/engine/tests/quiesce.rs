@@ -17,7 +17,7 @@ fn a_node_sends_one_heartbeat_for_all_quiesced_groups() {
     let mut heartbeats: BTreeMap<NodeId, usize> = BTreeMap::new();
     for _ in 0..100 {
         for (from, output) in rig.tick_and_collect() {
-            assert!(matches!(output, Output::Beat { .. }), "{output:?}");
+            assert!(matches!(output, Output::NodeHeartbeat { .. }), "{output:?}");
             *heartbeats.entry(from).or_default() += 1;
         }
     }

@@ -112,7 +112,7 @@ impl Rig {
     /// Whether every group is quiesced on every node.
     pub(super) fn is_quiesced(&self) -> bool {
         let groups = self.engines.values().flat_map(|engine| engine.status(0, 0).groups);
-        groups.into_iter().all(|group| group.at_rest)
+        groups.into_iter().all(|group| group.is_quiesced)
     }
 
     /// Sends a request without running a turn, and returns its id.
@@ -178,9 +178,9 @@ impl Rig {
                     receiver.handle(Input::Peer { from: id, group, message });
                 }
             }
-            Output::Letter { letter: envelope, .. }
+            Output::Envelope { envelope, .. }
                 if self.loses_seals && matches!(envelope.message, Message::Last { .. }) => {}
-            Output::Letter { to, group, letter: envelope } => {
+            Output::Envelope { to, group, envelope } => {
                 if !self.isolated.contains(&id) && !self.isolated.contains(&to) {
                     let receiver = self.engines.get_mut(&to).expect("a node");
                     receiver.handle(Input::envelope(id, group, envelope));
@@ -191,9 +191,9 @@ impl Rig {
                     self.engines.get_mut(&to).expect("a node").handle(Input::Control(command));
                 }
             }
-            Output::Beat { to } => {
+            Output::NodeHeartbeat { to } => {
                 if !self.isolated.contains(&id) && !self.isolated.contains(&to) {
-                    self.engines.get_mut(&to).expect("a node").handle(Input::Beat(id));
+                    self.engines.get_mut(&to).expect("a node").handle(Input::NodeHeartbeat(id));
                 }
             }
             Output::Persist(batch) => {

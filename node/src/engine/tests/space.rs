@@ -35,7 +35,7 @@ fn a_single_full_node_rejects_writes_serves_reads_and_recovers() {
     assert_eq!(refused, [Reply::Refused(RefusalReason::DiskFull)]);
     ticks(&mut rig, 10_000);
     assert!(leads(&rig, leader), "there is no other node to transfer to");
-    rig.engines.get_mut(&leader).unwrap().handle(Input::DiskHasRoom);
+    rig.engines.get_mut(&leader).unwrap().handle(Input::DiskHasSpace);
     assert!(matches!(rig.call(leader, append(session, 1, "k", "x"))[..], [Reply::Written { .. }]));
 }
 
@@ -54,7 +54,7 @@ fn a_full_leader_transfers_leadership_and_appends_nothing_until_it_has_space() {
     ticks(&mut rig, 300);
     assert_eq!(last(&rig, old), before, "no entry is appended");
     assert!(leads(&rig, new), "the group is not disrupted");
-    rig.engines.get_mut(&old).unwrap().handle(Input::DiskHasRoom);
+    rig.engines.get_mut(&old).unwrap().handle(Input::DiskHasSpace);
     ticks(&mut rig, 300);
     assert_eq!(last(&rig, old), last(&rig, new), "the leader sends it again");
 }
@@ -94,6 +94,6 @@ fn an_incoming_shard_waits_for_space() {
         writes.flat_map(|(_, write)| &write.entries).map(|entry| entry.payload.len()).collect();
     let bytes: usize = lengths.iter().sum();
     assert!(bytes < 64 << 10 && lengths.len() < 30, "{bytes} bytes in {} entries in 10 s", lengths.len());
-    rig.engines.values_mut().for_each(|engine| engine.handle(Input::DiskHasRoom));
+    rig.engines.values_mut().for_each(|engine| engine.handle(Input::DiskHasSpace));
     until(&mut rig, |rig| owner(rig, moved).0 == to);
 }

@@ -51,7 +51,7 @@ pub(super) trait Store: Send + 'static {
     /// Records that the last frame is durable.
     fn mark(&mut self) -> Result<(), StorageError>;
     /// Frees obsolete data and returns whether there is space for further writes. May be slow.
-    fn make_room(&mut self) -> Result<bool, StorageError>;
+    fn reclaim_space(&mut self) -> Result<bool, StorageError>;
     /// Bytes of the log on the disk.
     fn log_disk_bytes(&self) -> u64;
 }

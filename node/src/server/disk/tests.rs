@@ -86,7 +86,7 @@ impl Store for Gate {
         Ok(())
     }
 
-    fn make_room(&mut self) -> Result<bool, StorageError> {
+    fn reclaim_space(&mut self) -> Result<bool, StorageError> {
         while self.reclaiming.load(Ordering::Relaxed) {
             std::thread::yield_now();
         }

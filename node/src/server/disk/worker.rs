@@ -131,7 +131,7 @@ impl<S: Store> Worker<S> {
             self.wake();
         }
         let (has_space, log_bytes) =
-            self.with_store(|store| Ok((store.make_room()?, store.log_disk_bytes())))?;
+            self.with_store(|store| Ok((store.reclaim_space()?, store.log_disk_bytes())))?;
         self.shared.log_bytes.store(log_bytes, Ordering::Relaxed);
         self.note_space(has_space);
         self.end_turn(took, batches.is_empty());

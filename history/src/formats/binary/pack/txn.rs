@@ -54,8 +54,8 @@ impl Packer {
 
     pub(super) fn txn_ret(&mut self, ret: &KeyTxnRet) {
         self.bytes.push(u8::from(ret.succeeded));
-        self.number(ret.told.len() as u64);
-        for result in &ret.told {
+        self.number(ret.results.len() as u64);
+        for result in &ret.results {
             match result {
                 OpResult::Value(seen) => {
                     self.bytes.push(0);
@@ -64,7 +64,7 @@ impl Packer {
                         self.optional_version(*version);
                     }
                 }
-                OpResult::Made(version) => {
+                OpResult::Created(version) => {
                     self.bytes.push(1);
                     self.optional_version(*version);
                 }
@@ -121,10 +121,10 @@ impl Unpacker {
                 Some(value) => Some((value, optional_version(bytes)?)),
                 None => None,
             })),
-            1 => Ok(OpResult::Made(optional_version(bytes)?)),
+            1 => Ok(OpResult::Created(optional_version(bytes)?)),
             other => Err(unknown("operation result", other)),
         })?;
-        Ok(KeyTxnRet { succeeded, told: results })
+        Ok(KeyTxnRet { succeeded, results })
     }
 }
 
