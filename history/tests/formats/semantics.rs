@@ -52,7 +52,7 @@ fn the_format_is_detected_from_the_start_of_a_file() {
 
 #[test]
 fn an_archive_does_not_pass_for_the_log_in_it() {
-    let (_, log) = SAMPLES.into_iter().find(|(format, _)| *format == Format::JepsenLog).expect("a log");
+    let (_, log) = SAMPLES.into_iter().find(|(format, _)| format.name() == "jepsen-log").expect("a log");
     let tar_header = format!("{:\0<512}", "jepsen.log");
     let error = read(&(tar_header + log)).expect_err("an archive").to_string();
     assert!(error.contains("unpack it first"), "{error}");
