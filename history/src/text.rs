@@ -11,12 +11,19 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 /// Reads a text file that a user wrote.
 ///
 /// # Errors
-/// If the file is unreadable, or with [`ErrorKind::InvalidData`] if it is neither valid UTF-8 nor valid UTF-16.
+/// If the file is unreadable, or if [`decode`] fails.
 pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
-    let bytes = fs::read(path)?;
-    let text = io::read_to_string(reader(bytes.as_slice()))?;
+    decode(&fs::read(path)?)
+}
+
+/// Decodes the bytes of a whole file, for a caller that limits its size.
+///
+/// # Errors
+/// [`ErrorKind::InvalidData`] if the bytes are neither valid UTF-8 nor valid UTF-16.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let text = io::read_to_string(reader(bytes))?;
     // The replacement character is the decoder's only sign of invalid UTF-16.
-    if text.contains(char::REPLACEMENT_CHARACTER) && str::from_utf8(&bytes).is_err() {
+    if text.contains(char::REPLACEMENT_CHARACTER) && str::from_utf8(bytes).is_err() {
         return Err(io::Error::new(ErrorKind::InvalidData, "stream did not contain valid UTF-16"));
     }
     Ok(text)
