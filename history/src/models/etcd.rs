@@ -1,7 +1,7 @@
 //! etcd's key-value and lease API as a sequential state machine.
 //!
 //! The store has one revision, which increases by one with each request that changes a key. Leases end only
-//! by revocation. The state keeps no old revisions: [`crate::check`] verifies reads of the past separately.
+//! by revocation. The state keeps no old revisions: [`mod@crate::check`] verifies reads of the past separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

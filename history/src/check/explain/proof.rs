@@ -61,7 +61,9 @@ impl Proof {
             .or_else(|| of_certificate(history, certificate, culprit.id))
             .or_else(|| of_prefix(false))
             .or_else(|| of_prefix(true))?;
-        if let Some(found) = proof.frontier.as_mut().filter(|_| operations.len() <= SEARCHED_MAX) {
+        if operations.len() <= SEARCHED_MAX
+            && let Some(found) = &mut proof.frontier
+        {
             let guess = operations.iter().position(|op| op.id == culprit.id);
             found.prefix = frontier::prefix(&operations, guess).filter(|&(_, first)| first == culprit.id);
         }
