@@ -118,7 +118,9 @@ impl Cluster {
         let is_quiesced = |address: &SocketAddr| {
             let node = status(&address.to_string(), TIMEOUT).ok();
             let group = node.as_ref().and_then(data);
-            group.is_some_and(|group| group.at_rest && group.applied < group.snapshot + QUIESCED_ENTRIES_MAX)
+            group.is_some_and(|group| {
+                group.is_quiesced && group.applied < group.snapshot + QUIESCED_ENTRIES_MAX
+            })
         };
         while !self.addresses.iter().all(is_quiesced) {
             assert!(started.elapsed() < TIMEOUT, "the group does not quiesce");

@@ -151,7 +151,7 @@ pub fn hint(leader: Option<(NodeId, &str)>) -> Action {
 }
 
 pub fn written(index: u64) -> Reply {
-    Reply::Written { made: version(index), replaced: None }
+    Reply::Written { created: version(index), replaced: None }
 }
 
 pub fn version(index: u64) -> Version {
@@ -334,7 +334,7 @@ impl Shared {
             RequestBody::Write { op: WriteOp::Txn(bytes), .. } => {
                 let txn = Txn::from_bytes(bytes).expect("a good one");
                 let results = vec![TxnResult::Written { replaced: None }; txn.then.len()];
-                Reply::Txn { succeeded: true, made: version(number), results }
+                Reply::Txn { succeeded: true, created: version(number), results }
             }
             RequestBody::Write { .. } => written(number),
             RequestBody::ChangeMembers { .. } => Reply::Members { done: true },
@@ -379,7 +379,7 @@ impl Shared {
             role: RoleName::Leader,
             term: 3,
             leader: Some(self.welcome.node),
-            at_rest: false,
+            is_quiesced: false,
             lost: 0,
             commit: 42,
             applied: 41,

@@ -58,7 +58,7 @@ fn results_go_to_stdout_and_outcomes_to_the_exit_code() {
     check(value(b"old"), &["get", "k", "--read-level", "stale"], Exit::Done, "old\n", "");
     check(|| Action::Reply(Reply::Value(None)), &["get", "k"], Exit::Not, "", "key \"k\" is absent");
 
-    let done = |replaced| move || Action::Reply(Reply::Written { made: version(9), replaced });
+    let done = |replaced| move || Action::Reply(Reply::Written { created: version(9), replaced });
     check(done(None), &["put", "k", "v"], Exit::Done, "version 1.9, the key was absent\n", "");
     check(done(Some(version(8))), &["append", "k", "v"], Exit::Done, "version 1.9, replaced 1.8\n", "");
     check(done(Some(version(8))), &["delete", "k"], Exit::Done, "version 1.9, replaced 1.8\n", "");
@@ -83,7 +83,7 @@ fn results_go_to_stdout_and_outcomes_to_the_exit_code() {
         move || {
             let found = TxnResult::Value(Some((b"x".to_vec(), version(7))));
             let results = vec![found, TxnResult::Written { replaced: None }];
-            Action::Reply(Reply::Txn { succeeded, made: version(9), results })
+            Action::Reply(Reply::Txn { succeeded, created: version(9), results })
         }
     };
     let lists = [

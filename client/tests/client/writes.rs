@@ -216,7 +216,7 @@ fn a_retried_cas_gets_the_original_reply() {
     }));
     let mut client = client(&[node.address()], LONG_MS);
     let answer = client.cas(b"k", Some(b"a"), b"b").expect("answered");
-    assert!(matches!(answer, CasAnswer::Done(done) if done.made == version(5)), "{answer:?}");
+    assert!(matches!(answer, CasAnswer::Done(done) if done.created == version(5)), "{answer:?}");
     let answer = client.cas(b"k", Some(b"a"), b"b").expect("answered");
     assert!(matches!(answer, CasAnswer::Failed { found: None, .. }), "{answer:?}");
 }
@@ -231,7 +231,7 @@ fn answers_to_other_requests_are_skipped() {
         ])
     }));
     let done = client(&[node.address()], LONG_MS).put(b"k", b"v").expect("answered");
-    assert_eq!(done.made, version(9));
+    assert_eq!(done.created, version(9));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use ordeal_client::audience::{Audience, Stranger};
+use ordeal_client::audience::{AdmitError, Audience};
 use ordeal_client::wire::NodeId;
 
 use super::{access, socket_path};
@@ -71,7 +71,7 @@ pub fn relay(listener: TcpListener, dir: &Path, channel: String, audience: Audie
                     let (dir, channel) = (dir.clone(), channel.clone());
                     spawn_limited(&open, move || forward_to_sandbox(&stream, &channel, &dir));
                 }
-                Err(Stranger::Gone) => {}
+                Err(AdmitError::Gone) => {}
                 Err(stranger) => {
                     if reported.insert(stranger.to_string()) {
                         say(&format!("warning: refused a connection to {channel}: {stranger}\n{SHARE_HINT}"));

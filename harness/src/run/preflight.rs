@@ -288,9 +288,9 @@ fn schedule(workload: &str) -> Vec<(Call, Answer)> {
     let update_and_read = |update, value: &str| {
         let then = vec![update, TxnOp::Get("x".into()), TxnOp::Get("y".into())];
         let results =
-            vec![OpResult::Made(None), OpResult::Value(Some((value.into(), None))), OpResult::Value(None)];
+            vec![OpResult::Created(None), OpResult::Value(Some((value.into(), None))), OpResult::Value(None)];
         let txn = Txn { compares: Vec::new(), then, or_else: Vec::new() };
-        (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(TxnRet { succeeded: true, told: results })))
+        (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(TxnRet { succeeded: true, results })))
     };
     match workload {
         "register" => vec![absent, write("a"), read("a"), write("b"), read("b")],

@@ -233,10 +233,10 @@ impl Client {
                 self.seen.insert(open.key.clone(), value.clone());
                 self.finish(context, Some(node), Outcome::Ok(Answer::Value(value), Claim::seen(seen)));
             }
-            Reply::Written { made, replaced } => {
+            Reply::Written { created, replaced } => {
                 let done = if matches!(open.call, Call::Cas { .. }) { Answer::CasDone } else { Answer::Done };
-                let (made, replaced) = (Some(history_version(made)), replaced.map(history_version));
-                self.finish(context, Some(node), Outcome::Ok(done, Claim::made(made, replaced)));
+                let (created, replaced) = (Some(history_version(created)), replaced.map(history_version));
+                self.finish(context, Some(node), Outcome::Ok(done, Claim::created(created, replaced)));
             }
             Reply::CasFailed { found } => {
                 let seen = found.as_ref().map(|&(_, version)| history_version(version));

@@ -128,10 +128,10 @@ impl Disk {
 
     /// Returns an input for the engine if the disk has become full or has free space again.
     pub fn poll_space(&mut self) -> Result<Option<Input>, StorageError> {
-        let is_out_of_space = !self.journal.as_mut().expect("it is up").make_room()?;
+        let is_out_of_space = !self.journal.as_mut().expect("it is up").reclaim_space()?;
         let changed = is_out_of_space != self.is_out_of_space;
         self.is_out_of_space = is_out_of_space;
-        Ok(changed.then_some(if is_out_of_space { Input::DiskFull } else { Input::DiskHasRoom }))
+        Ok(changed.then_some(if is_out_of_space { Input::DiskFull } else { Input::DiskHasSpace }))
     }
 
     /// Simulates another process that uses up all free space.
@@ -166,7 +166,7 @@ impl Disk {
             } else {
                 journal.persist_all(first).and_then(|()| journal.persist_all(others))
             };
-            let _stopped = written.and_then(|()| journal.make_room());
+            let _stopped = written.and_then(|()| journal.reclaim_space());
         }
         self.clear_faults();
         if let Some(power) = mode.power {

@@ -320,7 +320,7 @@ impl World {
                     format!("{to} <- {from}: node heartbeat")
                 });
                 self.heartbeats += 1;
-                self.input(to, Input::Beat(from));
+                self.input(to, Input::NodeHeartbeat(from));
             }
         }
     }
@@ -387,11 +387,11 @@ impl World {
     fn do_output(&mut self, id: NodeId, engine: &Engine, output: Output) {
         match output {
             Output::Send { to, group, message } => self.send(id, to, Packet::Message(group, message)),
-            Output::Letter { to, group, letter: envelope } => {
+            Output::Envelope { to, group, envelope } => {
                 self.send(id, to, Packet::Migration(group, envelope));
             }
             Output::Control { to, command } => self.send(id, to, Packet::Control(command)),
-            Output::Beat { to } => self.send(id, to, Packet::NodeHeartbeat),
+            Output::NodeHeartbeat { to } => self.send(id, to, Packet::NodeHeartbeat),
             Output::Persist(batch) => {
                 let (slow_permille, now_us, ticket) =
                     (self.plan.slow_sync_permille, self.now_us, batch.ticket);
@@ -474,7 +474,7 @@ impl World {
                     input,
                     Input::Persisted(_)
                         | Input::DiskFull
-                        | Input::DiskHasRoom
+                        | Input::DiskHasSpace
                         | Input::SnapshotTaken(_)
                         | Input::SnapshotStored(_)
                         | Input::SnapshotRestored(_)

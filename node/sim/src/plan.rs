@@ -235,7 +235,7 @@ impl Plan {
         config.leases = self.leases > 0;
         config.incarnation = self.seed ^ u64::from(node.0) << 32 ^ incarnation;
         config.election_ticks = u32::try_from(self.election_ticks).expect("ticks are few");
-        config.rest_after_ticks = Some(self.rest_ticks)
+        config.quiesce_after_ticks = Some(self.rest_ticks)
             .filter(|&ticks| ticks > 0)
             .map(|ticks| u32::try_from(ticks).expect("ticks are few"));
         config.snapshot_entries = self.snapshot_entries;

@@ -177,7 +177,7 @@ struct Write<'a> {
     op: OpId,
     call: &'a Call,
     /// The versions that it created and replaced, if it was acknowledged.
-    made: Option<(Version, Option<Version>)>,
+    created: Option<(Version, Option<Version>)>,
 }
 
 impl Write<'_> {
@@ -208,13 +208,13 @@ fn writes(history: &[Event]) -> BTreeMap<&str, Vec<Write<'_>>> {
         match event {
             Event::Invoke { call: Call::Read, .. } => {}
             Event::Invoke { op, key, call, .. } => {
-                calls.insert(*op, (key, Write { op: *op, call, made: None }));
+                calls.insert(*op, (key, Write { op: *op, call, created: None }));
             }
-            Event::Return { op, outcome: Outcome::Ok(_, claim), .. } => match claim.made {
-                Some(made) => {
+            Event::Return { op, outcome: Outcome::Ok(_, claim), .. } => match claim.created {
+                Some(created) => {
                     let version = |of: ordeal_history::Version| Version { epoch: of.epoch, index: of.index };
                     if let Some((_, write)) = calls.get_mut(op) {
-                        write.made = Some((version(made), claim.replaced.map(version)));
+                        write.created = Some((version(created), claim.replaced.map(version)));
                     }
                 }
                 None => _ = calls.remove(op),
@@ -238,8 +238,8 @@ pub fn newest(watchers: &[Watcher], history: &[Event]) -> Vec<Mark> {
         let of = &mut newest[shard_of(key.as_bytes(), shards).0 as usize];
         *of = writes
             .iter()
-            .filter_map(|write| write.made)
-            .map(|(made, _)| Mark::after(made))
+            .filter_map(|write| write.created)
+            .map(|(created, _)| Mark::after(created))
             .fold(*of, Mark::max);
     }
     newest
@@ -271,12 +271,12 @@ pub fn check_changes(watchers: &[Watcher], history: &[Event]) {
 
 fn check_key(key: &str, writes: &[Write<'_>], since: Mark, received: Vec<&Change>) {
     let mut missing: BTreeMap<Version, &Write<'_>> = BTreeMap::new();
-    let later = |write: &&Write<'_>| write.made.is_none_or(|(made, _)| Mark::after(made) > since);
+    let later = |write: &&Write<'_>| write.created.is_none_or(|(created, _)| Mark::after(created) > since);
     for write in writes.iter().filter(later) {
         // Deleting an absent key is not a change.
-        let is_no_op = matches!((write.call, write.made), (Call::Delete, Some((_, None))));
-        if let (false, Some((made, _))) = (is_no_op, write.made) {
-            missing.insert(made, write);
+        let is_no_op = matches!((write.call, write.created), (Call::Delete, Some((_, None))));
+        if let (false, Some((created, _))) = (is_no_op, write.created) {
+            missing.insert(created, write);
         }
     }
     let mut used: BTreeSet<OpId> = BTreeSet::new();
@@ -288,27 +288,28 @@ fn check_key(key: &str, writes: &[Write<'_>], since: Mark, received: Vec<&Change
             Some((value, _)) => write.of(value) == change.value,
             None => write.may_produce(change.value.as_deref()),
         };
-        let made = change.mark.version;
-        let write = match missing.remove(&made) {
+        let created = change.mark.version;
+        let write = match missing.remove(&created) {
             Some(write) => {
-                let replaced = write.made.and_then(|(_, replaced)| replaced);
+                let replaced = write.created.and_then(|(_, replaced)| replaced);
                 assert!(
                     before.is_none_or(|(_, version)| replaced == version),
-                    "watch: {made} of {key} replaced {replaced:?}, but the previous change is {before:?}"
+                    "watch: {created} of {key} replaced {replaced:?}, but the previous change is {before:?}"
                 );
-                assert!(fits(write), "watch: {made} of {key} has the wrong value {:?}", change.value);
+                assert!(fits(write), "watch: {created} of {key} has the wrong value {:?}", change.value);
                 write
             }
             None => {
-                let open = writes.iter().filter(|write| write.made.is_none() && !used.contains(&write.op));
+                let open = writes.iter().filter(|write| write.created.is_none() && !used.contains(&write.op));
                 let mut open = open.filter(|write| fits(write));
-                open.next()
-                    .unwrap_or_else(|| panic!("watch: no client wrote {:?} to {key} at {made}", change.value))
+                open.next().unwrap_or_else(|| {
+                    panic!("watch: no client wrote {:?} to {key} at {created}", change.value)
+                })
             }
         };
-        assert!(used.insert(write.op), "watch: {made} of {key} was delivered twice");
+        assert!(used.insert(write.op), "watch: {created} of {key} was delivered twice");
         let value = change.value.as_deref();
-        before = Some((value, value.map(|_| made)));
+        before = Some((value, value.map(|_| created)));
     }
     assert!(missing.is_empty(), "watch: changes of {key} were never delivered: {:?}", missing.keys());
 }

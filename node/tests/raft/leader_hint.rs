@@ -154,7 +154,7 @@ fn one_of_two_simultaneous_pre_candidates_yields() {
         member.step(n(other), pre_vote(2, last));
         assert_eq!(member.take_sent(), [(n(other), pre_vote_reply(2, true))]);
         assert_eq!(member.status().role == Role::PreCandidate, stays, "n{own} asked by n{other}");
-        let reply = Message::RequestVoteReply { term: 2, asked: 2, pre: true, granted: true };
+        let reply = Message::RequestVoteReply { term: 2, request_term: 2, pre: true, granted: true };
         member.step(n(3), reply);
         assert_eq!(member.status().role == Role::Candidate, stays);
     }

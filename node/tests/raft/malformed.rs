@@ -110,8 +110,8 @@ fn any_message(rng: &mut Pcg32, term: u64) -> Message {
             Message::Fetched { term, entries: any_entries(rng, previous), absent, covered }
         }
         8 => Message::TimeoutNow { term },
-        0 => Message::RequestVote { term, last: any_id(rng), pre, handed_over: flag },
-        1 => Message::RequestVoteReply { term, asked: number(rng), pre, granted: flag },
+        0 => Message::RequestVote { term, last: any_id(rng), pre, is_transfer: flag },
+        1 => Message::RequestVoteReply { term, request_term: number(rng), pre, granted: flag },
         2 | 3 => {
             let previous = any_id(rng);
             append(term, previous, any_entries(rng, previous), number(rng))

@@ -180,7 +180,7 @@ impl Member {
             self.persist_all();
             for (to, message) in self.take_sent() {
                 if let Message::RequestVote { term, pre, .. } = message {
-                    self.step(to, Message::RequestVoteReply { term, asked: term, pre, granted: true });
+                    self.step(to, Message::RequestVoteReply { term, request_term: term, pre, granted: true });
                 }
             }
         }

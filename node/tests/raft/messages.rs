@@ -7,24 +7,19 @@ use ordeal_node::raft::{AppendResult, Entry, Index, LogId, Message, Term};
 use crate::member::{Sent, command, voters};
 
 pub fn vote(term: Term, last: LogId) -> Message {
-    Message::RequestVote { term, last, pre: false, handed_over: false }
+    Message::RequestVote { term, last, pre: false, is_transfer: false }
 }
 
 pub fn pre_vote(term: Term, last: LogId) -> Message {
-    Message::RequestVote { term, last, pre: true, handed_over: false }
+    Message::RequestVote { term, last, pre: true, is_transfer: false }
 }
 
 pub fn vote_reply(term: Term, granted: bool) -> Message {
-    Message::RequestVoteReply { term, asked: term, pre: false, granted }
+    Message::RequestVoteReply { term, request_term: term, pre: false, granted }
 }
 
 pub fn pre_vote_reply(request_term: Term, granted: bool) -> Message {
-    Message::RequestVoteReply {
-        term: request_term - u64::from(!granted),
-        asked: request_term,
-        pre: true,
-        granted,
-    }
+    Message::RequestVoteReply { term: request_term - u64::from(!granted), request_term, pre: true, granted }
 }
 
 pub fn append(term: Term, previous: LogId, entries: Vec<Entry>, commit: Index) -> Message {

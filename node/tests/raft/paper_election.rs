@@ -42,7 +42,7 @@ fn a_higher_term_turns_every_role_into_a_follower() {
             (heartbeat(9, 0, 1), true),
             (chunk(9, id(5, 3), 4, 0, "ab"), true),
             (vote_reply(9, false), false),
-            (Message::RequestVoteReply { term: 9, asked: 2, pre: true, granted: false }, false),
+            (Message::RequestVoteReply { term: 9, request_term: 2, pre: true, granted: false }, false),
             (heartbeat_reply(9, 0), false),
             (matched(9, 1), false),
         ] {
@@ -59,7 +59,10 @@ fn a_higher_term_turns_every_role_into_a_follower() {
 #[test]
 fn a_stale_request_is_rejected_with_the_term_of_the_receiver() {
     for (message, reply) in [
-        (vote(4, id(9, 4)), Message::RequestVoteReply { term: 5, asked: 4, pre: false, granted: false }),
+        (
+            vote(4, id(9, 4)),
+            Message::RequestVoteReply { term: 5, request_term: 4, pre: false, granted: false },
+        ),
         (append(4, LogId::ZERO, entries(&[4]), 1), conflict(5, 0, LogId::ZERO)),
         (append(4, id(7, 4), vec![], 1), conflict(5, 7, id(1, 1))),
         (heartbeat(4, 1, 3), heartbeat_reply(5, 0)),
@@ -187,7 +190,7 @@ fn a_vote_counts_once_and_only_in_its_term() {
     }
     member.step(n(3), vote_reply(1, true));
     member.step(n(4), pre_vote_reply(2, true));
-    member.step(n(5), Message::RequestVoteReply { term: 2, asked: 1, pre: false, granted: true });
+    member.step(n(5), Message::RequestVoteReply { term: 2, request_term: 1, pre: false, granted: true });
     assert_eq!(member.status().role, Role::Candidate);
     member.step(n(3), vote_reply(2, true));
     assert_eq!(member.status().role, Role::Leader);
@@ -242,7 +245,7 @@ fn the_voter_denies_its_vote_to_an_older_log() {
     ] {
         for pre in [true, false] {
             let mut member = Member::lone(1, 2, own);
-            member.step(n(2), Message::RequestVote { term: 3, last, pre, handed_over: false });
+            member.step(n(2), Message::RequestVote { term: 3, last, pre, is_transfer: false });
             let answers: Vec<bool> = member
                 .flush()
                 .iter()

@@ -252,10 +252,10 @@ fn a_leader_holds_no_lease_after_sending_timeout_now() {
 #[test]
 fn a_promise_does_not_block_a_leadership_transfer() {
     let vote_request =
-        |handed_over| Message::RequestVote { term: 2, last: LogId::ZERO, pre: false, handed_over };
-    for handed_over in [true, false] {
+        |is_transfer| Message::RequestVote { term: 2, last: LogId::ZERO, pre: false, is_transfer };
+    for is_transfer in [true, false] {
         let mut member = promised(false);
-        member.step(n(2), vote_request(handed_over));
-        assert_eq!(member.vote(), handed_over.then(|| n(2)));
+        member.step(n(2), vote_request(is_transfer));
+        assert_eq!(member.vote(), is_transfer.then(|| n(2)));
     }
 }

@@ -51,7 +51,7 @@ fn the_transferee_campaigns_immediately() {
     transferee.flush();
     transferee.step(n(1), Message::TimeoutNow { term: 1 });
     assert_eq!((transferee.status().role, transferee.status().term), (Role::Candidate, 2));
-    let request = Message::RequestVote { term: 2, last: id(1, 1), pre: false, handed_over: true };
+    let request = Message::RequestVote { term: 2, last: id(1, 1), pre: false, is_transfer: true };
     assert_eq!(transferee.flush(), [(n(1), request.clone()), (n(3), request)]);
 }
 
@@ -59,7 +59,7 @@ fn the_transferee_campaigns_immediately() {
 /// they believe a current cluster leader exists". That includes the leader itself.
 #[test]
 fn a_transfer_overrides_leader_stickiness() {
-    let request = |handed_over| Message::RequestVote { term: 3, last: id(1, 2), pre: false, handed_over };
+    let request = |is_transfer| Message::RequestVote { term: 3, last: id(1, 2), pre: false, is_transfer };
     let mut member = Member::lone(3, 2, &[]);
     member.step(n(1), append(2, id(0, 0), entries(&[2]), 1));
     member.flush();
@@ -77,7 +77,7 @@ fn a_transfer_overrides_leader_stickiness() {
 #[test]
 fn the_election_restriction_applies_to_a_transferee() {
     let mut member = Member::lone(3, 2, &[2, 2]);
-    let request = Message::RequestVote { term: 3, last: id(1, 2), pre: false, handed_over: true };
+    let request = Message::RequestVote { term: 3, last: id(1, 2), pre: false, is_transfer: true };
     member.step(n(2), request);
     assert_eq!(member.flush(), [(n(2), vote_reply(3, false))]);
 }
@@ -117,12 +117,12 @@ fn a_transfer_completes_without_a_tick() {
 #[test]
 fn a_transfer_needs_a_leader_and_an_eligible_voter() {
     let mut leader = Member::lone_leader(1, 2, &[]);
-    assert_eq!(transfer(&mut leader, Some(4)), Err(TransferError::NoHeir));
+    assert_eq!(transfer(&mut leader, Some(4)), Err(TransferError::NoTransferee));
     assert_eq!(transfer(&mut leader, Some(1)), Ok(1), "it leads already");
     assert!(!leader.raft.is_transferring());
     assert_eq!(
         transfer(&mut leader, None),
-        Err(TransferError::NoHeir),
+        Err(TransferError::NoTransferee),
         "no follower has acknowledged anything"
     );
     let mut follower = Member::lone(1, 2, &[]);
@@ -165,6 +165,6 @@ fn a_transfer_to_an_unresponsive_follower_is_refused() {
     net.elect(1);
     net.isolate(3);
     net.ticks(6);
-    assert_eq!(transfer(net.member(1), Some(3)), Err(TransferError::NoHeir));
+    assert_eq!(transfer(net.member(1), Some(3)), Err(TransferError::NoTransferee));
     assert_eq!(transfer(net.member(1), Some(2)), Ok(2));
 }

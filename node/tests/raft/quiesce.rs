@@ -22,7 +22,7 @@ struct Group {
 impl Group {
     fn new(voters: u32, tune: impl Fn(&mut Config)) -> Group {
         let net = Net::with(voters, |config| {
-            config.rest_after_ticks = Some(QUIESCE_AFTER);
+            config.quiesce_after_ticks = Some(QUIESCE_AFTER);
             tune(config);
         });
         Group { net, stopped: Vec::new() }
@@ -62,7 +62,7 @@ impl Group {
     }
 
     fn is_quiesced(&self) -> bool {
-        self.net.members.values().all(|member| member.status().at_rest)
+        self.net.members.values().all(|member| member.status().is_quiesced)
     }
 
     /// Runs for `ticks` ticks and returns the number of Raft messages delivered.
@@ -88,7 +88,7 @@ fn an_idle_group_sends_no_messages() {
         assert_eq!(group.messages_during(1_000), 0, "{voters} voters");
         assert!(group.leads(1) && group.net.leaders() == [(n(1), 1)]);
     }
-    let mut never_quiesced = Group::new(3, |config| config.rest_after_ticks = None);
+    let mut never_quiesced = Group::new(3, |config| config.quiesce_after_ticks = None);
     never_quiesced.net.elect(1);
     never_quiesced.ticks(20);
     assert!(
@@ -114,7 +114,7 @@ fn a_read_starts_a_heartbeat_round() {
     for leases in [false, true] {
         let mut group = Group::new(3, |config| {
             (config.heartbeat_ticks, config.election_ticks) = (5, 25);
-            config.rest_after_ticks = Some(10);
+            config.quiesce_after_ticks = Some(10);
             config.lease_ticks = lease_ticks(config.election_ticks).filter(|_| leases);
         });
         group.net.elect(1);
@@ -149,7 +149,10 @@ fn a_leader_without_node_heartbeats_wakes_and_steps_down() {
     let mut group = Group::quiesced(3);
     group.net.isolate(1);
     group.ticks(3);
-    assert!(!group.net.member(1).status().at_rest && group.leads(1), "it wakes after two missed heartbeats");
+    assert!(
+        !group.net.member(1).status().is_quiesced && group.leads(1),
+        "it wakes after two missed heartbeats"
+    );
     group.ticks(3);
     assert!(!group.leads(1), "it steps down after an election timeout");
 }
@@ -160,7 +163,7 @@ fn a_silent_follower_keeps_the_group_awake_without_an_election() {
     group.net.isolate(3);
     group.stopped.push(3);
     group.ticks(20);
-    assert!(group.leads(1) && !group.net.member(1).status().at_rest);
+    assert!(group.leads(1) && !group.net.member(1).status().is_quiesced);
     assert!(group.messages_during(10) > 0);
     group.net.heal();
     group.stopped.clear();
@@ -219,7 +222,7 @@ fn a_quiesced_leader_with_a_stalled_disk_is_replaced() {
 fn a_closed_connection_wakes_a_follower_without_deposing_the_leader() {
     let mut group = Group::quiesced(3);
     group.net.member(2).raft.leader_unreachable(n(1));
-    assert!(!group.net.member(2).status().at_rest);
+    assert!(!group.net.member(2).status().is_quiesced);
     group.ticks(20);
     assert!(
         group.is_quiesced() && group.net.leaders() == [(n(1), 1)],
@@ -232,9 +235,9 @@ fn a_closed_connection_wakes_a_follower_without_deposing_the_leader() {
 fn a_leader_wakes_with_its_follower() {
     let mut group = Group::quiesced(3);
     group.net.member(2).step(n(1), heartbeat(1, 1, 1));
-    assert!(!group.net.member(2).status().at_rest);
+    assert!(!group.net.member(2).status().is_quiesced);
     group.net.settle();
-    assert!(!group.net.member(1).status().at_rest, "the reply shows that the follower is awake");
+    assert!(!group.net.member(1).status().is_quiesced, "the reply shows that the follower is awake");
     group.ticks(20);
     assert!(group.is_quiesced() && group.net.leaders() == [(n(1), 1)]);
 }
@@ -250,7 +253,7 @@ fn a_follower_with_uncommitted_entries_does_not_quiesce() {
         member.take_sent(),
         [(n(1), Message::HeartbeatReply { term: 1, round: 9, rest: true, promise: 0 })]
     );
-    assert_eq!((member.status().role, member.status().at_rest), (Role::Follower, true));
+    assert_eq!((member.status().role, member.status().is_quiesced), (Role::Follower, true));
 }
 
 /// A reply to an earlier quiesce request says nothing about later entries.
@@ -274,7 +277,7 @@ fn a_stale_quiesce_reply_does_not_count() {
     for _ in 0..12 {
         group.net.deliver(old.clone());
         group.ticks(1);
-        assert!(!group.net.member(1).status().at_rest);
+        assert!(!group.net.member(1).status().is_quiesced);
     }
 }
 
@@ -288,5 +291,5 @@ fn a_removed_member_does_not_keep_the_group_awake() {
     group.ticks(50);
     let requests = |packet: &&Packet| matches!(packet.message, Message::RequestVote { .. });
     assert!(group.net.delivered.iter().filter(requests).count() > 10, "n3 requests votes");
-    assert!([1, 2].iter().all(|&node| group.net.member(node).status().at_rest));
+    assert!([1, 2].iter().all(|&node| group.net.member(node).status().is_quiesced));
 }

@@ -32,7 +32,7 @@ fn a_pre_vote_is_not_binding() {
 fn a_pre_vote_in_an_old_term_is_answered_with_the_new_one() {
     let mut member = Member::lone(1, 7, &[]);
     member.step(n(2), pre_vote(4, id(9, 3)));
-    let reply = Message::RequestVoteReply { term: 7, asked: 4, pre: true, granted: false };
+    let reply = Message::RequestVoteReply { term: 7, request_term: 4, pre: true, granted: false };
     assert_eq!(member.take_sent(), [(n(2), reply.clone())]);
     let mut candidate = Member::lone(2, 3, &[]);
     candidate.campaign();

@@ -111,9 +111,9 @@ fn a_rejected_hello_gets_a_reason() {
     let other_layout = Role::Peer { from: NodeId(2), to: NodeId(1), directory: DirectoryId(2), layout };
     assert_eq!(refusal(&Hello::new(Some(CLUSTER), other_layout)), HandshakeRefusal::Layout { ours: LAYOUT });
 
-    let founders = vec![NodeId(1), NodeId(2)];
-    let other_members = Hello { founders, ..Hello::new(Some(CLUSTER), peer) };
-    assert_eq!(refusal(&other_members), HandshakeRefusal::Founders { ours: vec![NodeId(1)] });
+    let initial_members = vec![NodeId(1), NodeId(2)];
+    let other_members = Hello { initial_members, ..Hello::new(Some(CLUSTER), peer) };
+    assert_eq!(refusal(&other_members), HandshakeRefusal::InitialMembers { ours: vec![NodeId(1)] });
 
     let magic = Hello { magic: *b"ORACLE\r\n", ..Hello::new(None, Role::Client) };
     assert_eq!(refusal(&magic), HandshakeRefusal::Version { ours: PROTOCOL_VERSION });

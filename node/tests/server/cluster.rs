@@ -19,13 +19,13 @@ fn three_nodes_elect_a_leader_serve_and_survive_a_restart() {
     let (mut leader, session) = leader_for(&addresses, "{a}x");
     let mut versions = Vec::new();
     for sequence in 1..=200 {
-        let Reply::Written { made, replaced } =
+        let Reply::Written { created, replaced } =
             leader.put(session, sequence, "{a}x", &sequence.to_le_bytes())
         else {
             panic!("write {sequence} was not accepted")
         };
         assert_eq!(replaced, versions.last().copied(), "write {sequence}");
-        versions.push(made);
+        versions.push(created);
     }
     assert_eq!(leader.read("{a}x"), Some((200_u64.to_le_bytes().to_vec(), versions[199])));
     // The snapshot is taken in the background.
@@ -69,12 +69,12 @@ fn every_node_serves_reads_locally() {
         let mut readers: Vec<Wire> = addresses.iter().map(|address| Wire::client(*address)).collect();
         for sequence in 1..=50_u64 {
             let value = sequence.to_le_bytes();
-            let Reply::Written { made, .. } = leader.put(session, sequence, "k", &value) else {
+            let Reply::Written { created, .. } = leader.put(session, sequence, "k", &value) else {
                 panic!("write {sequence} was not accepted")
             };
-            assert_eq!(leader.read("k"), Some((value.to_vec(), made)));
+            assert_eq!(leader.read("k"), Some((value.to_vec(), created)));
             for reader in &mut readers {
-                assert_eq!(read_here(reader, "k"), Some((value.to_vec(), made)), "leases {leases}");
+                assert_eq!(read_here(reader, "k"), Some((value.to_vec(), created)), "leases {leases}");
             }
         }
     }

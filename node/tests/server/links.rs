@@ -208,7 +208,7 @@ fn heartbeats_of_many_groups_travel_as_one_message() {
 
     let invalid_batch = vec![(
         GroupId(1),
-        raft::Message::RequestVote { term: 9, last: raft::LogId::ZERO, pre: false, handed_over: false },
+        raft::Message::RequestVote { term: 9, last: raft::LogId::ZERO, pre: false, is_transfer: false },
     )];
     from_leader.send(&FrameBuilder::single(Kind::Heartbeats, GroupId(0), &invalid_batch));
     until_disconnected(&mut from_leader, |_| {});

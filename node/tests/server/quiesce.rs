@@ -79,7 +79,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream, mut note: impl FnMut(Kind)) {
 
 fn all_quiesced(nodes: &mut [Wire]) -> bool {
     nodes.iter_mut().all(|node| match node.request(RequestBody::Status) {
-        Reply::Status(status) => status.groups.iter().all(|group| group.at_rest),
+        Reply::Status(status) => status.groups.iter().all(|group| group.is_quiesced),
         other => panic!("expected a status: {other:?}"),
     })
 }

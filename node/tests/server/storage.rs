@@ -181,7 +181,7 @@ fn run_script(seed: u64, batches: u64, mut restart_each: impl FnMut(u64) -> bool
         }
         storage.persist(&batch(number, groups)).unwrap();
         // Reclaim space only occasionally, like a busy node.
-        assert!(number % 3 > 0 || storage.make_room().unwrap());
+        assert!(number % 3 > 0 || storage.reclaim_space().unwrap());
         if restart_each(number) {
             drop(storage);
             let (opened, recovered) = open(dir.path());
@@ -222,7 +222,7 @@ fn disk_usage_is_bounded_while_one_group_is_idle_and_the_other_keeps_compacting(
         let compact = (number % 10 == 0).then_some(5);
         let persist = model.draw_appends(&mut rng, 10, compact);
         storage.persist(&batch(number, vec![(GroupId(1), persist)])).unwrap();
-        assert!(storage.make_room().unwrap());
+        assert!(storage.reclaim_space().unwrap());
         longest = longest.max(storage.log_disk_bytes());
     }
     // At most 20 entries of the idle group and 15 of the other are live, each up to 310 bytes: under 12 KiB.

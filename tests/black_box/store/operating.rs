@@ -42,7 +42,7 @@ fn a_watch_refuses_a_position_in_the_future_or_from_another_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
     let (node, endpoint) = serve(&mut single(&data, CLUSTER));
-    let first = client(&endpoint).put(b"k", b"first").unwrap().made;
+    let first = client(&endpoint).put(b"k", b"first").unwrap().created;
     client(&endpoint).put(b"k", b"second").unwrap();
     refuses_watch(&endpoint, "1.1000");
     refuses_watch(&endpoint, "2.1");

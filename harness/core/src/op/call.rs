@@ -91,7 +91,7 @@ pub(super) fn answer(call: &Call, argument: &Value, result: Option<&Value>) -> R
         (Call::Txn(txn), Some(Value::Array(ops))) if ops.len() == txn.then.len() => {
             let results = ops.iter().enumerate().map(|(at, op)| micro_result(&argument[at], op));
             let results = results.collect::<Result<_, _>>()?;
-            return Ok(Answer::Txn(Box::new(TxnRet { succeeded: true, told: results })));
+            return Ok(Answer::Txn(Box::new(TxnRet { succeeded: true, results })));
         }
         (Call::Txn(_), _) => "repeat the request's operations, with the reads filled in",
     };
@@ -103,7 +103,7 @@ fn micro_result(request: &Value, op: &Value) -> Result<OpResult<ordeal_history::
         return Err(format!("{op} does not answer {request}"));
     }
     if op[0] != "r" {
-        return Ok(OpResult::Made(None));
+        return Ok(OpResult::Created(None));
     }
     let list: Option<Vec<i64>> =
         serde_json::from_value(op[2].clone()).map_err(|_| "a read must give a list of integers, or null")?;

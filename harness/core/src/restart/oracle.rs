@@ -103,7 +103,7 @@ fn transactions(recording: &Recording, is_key_value: bool) -> anyhow::Result<Vec
     let transactions = ordeal_history::read_file(&recording.path)?.history.operations.into_iter().map(|it| {
         let mut steps = steps(Op::of_call(&it.key, it.call.clone()).value);
         if let (Call::Txn(txn), Some(Answer::Txn(answer))) = (&it.call, it.answer()) {
-            for ((step, op), result) in steps.iter_mut().zip(&txn.then).zip(&answer.told) {
+            for ((step, op), result) in steps.iter_mut().zip(&txn.then).zip(&answer.results) {
                 if let (TxnOp::Get(_), OpResult::Value(Some((list, _)))) = (op, result) {
                     step[2] =
                         list.split_whitespace().map(|element| json!(element.parse::<i64>().ok())).collect();

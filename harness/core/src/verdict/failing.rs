@@ -35,7 +35,7 @@ pub fn failing(broken: &[AnomalyRecord], report: &Report, history: &History) -> 
     with_proofs(broken, |record| {
         let certificate = &report.keys.iter().find(|report| *report.key == *record.key)?.certificate;
         let named: Vec<OpId> = record.operations.iter().copied().map(OpId).collect();
-        let Proof { core, open, impasse: frontier, .. } = Proof::of(history, &named, certificate)?;
+        let Proof { core, open, frontier, .. } = Proof::of(history, &named, certificate)?;
         let [core, open] = [core, open].map(|ids| ids.iter().map(|id| id.0).collect());
         Some(Failing { core, open, impasse: frontier, ..Failing::of(record) })
     })
@@ -127,9 +127,9 @@ impl Failing {
 /// Describes the versions that the server reported for an operation.
 fn versions(operation: &Operation) -> Option<String> {
     let (id, claim) = (operation.id, operation.claim()?);
-    Some(match (claim.made, claim.replaced) {
-        (Some(made), Some(replaced)) => format!("{id} replaced version {replaced} with version {made}"),
-        (Some(made), None) => format!("{id} found the key absent and created version {made}"),
+    Some(match (claim.created, claim.replaced) {
+        (Some(created), Some(replaced)) => format!("{id} replaced version {replaced} with version {created}"),
+        (Some(created), None) => format!("{id} found the key absent and created version {created}"),
         (None, _) => format!("{id} saw version {}", claim.seen?),
     })
 }

@@ -355,7 +355,7 @@ fn reads(operation: &Operation) -> Vec<Access<'_>> {
         (_, Some(Answer::CasFailedAbsent)) => vec![access(&operation.key, None)],
         (Call::Txn(txn), Some(Answer::Txn(result))) => {
             let steps = if result.succeeded { &txn.then } else { &txn.or_else };
-            let gets = steps.iter().zip(&result.told).filter_map(|pair| match pair {
+            let gets = steps.iter().zip(&result.results).filter_map(|pair| match pair {
                 (TxnOp::Get(key), OpResult::Value(found)) => {
                     Some(access(key.as_str(), found.as_ref().map(|(value, _)| value.as_str())))
                 }

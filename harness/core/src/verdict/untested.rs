@@ -40,9 +40,9 @@ fn reveals_state(operation: &Operation) -> bool {
                 let compares = matches!(&operation.call, Call::Txn(txn) if !txn.compares.is_empty());
                 compares
                     || ret
-                        .told
+                        .results
                         .iter()
-                        .any(|result| matches!(result, OpResult::Value(_) | OpResult::Made(Some(_))))
+                        .any(|result| matches!(result, OpResult::Value(_) | OpResult::Created(Some(_))))
             }
             Some(Answer::Done) | None => false,
         }
@@ -92,7 +92,7 @@ mod tests {
         let expected = "no operation observed a value, so nothing was tested";
         assert_eq!(warning(&[done(Claim::default()), unknown.clone()]).as_deref(), Some(expected));
         assert_eq!(warning(&[done(Claim::default()), read]), None);
-        let created = Claim::made(Some("1.5".parse().expect("a version")), None);
+        let created = Claim::created(Some("1.5".parse().expect("a version")), None);
         assert_eq!(warning(&[done(created)]), None, "versions can contradict each other");
         assert_eq!(warning(&[unknown]), None, "the verdict is unknown anyway");
     }

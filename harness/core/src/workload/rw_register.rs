@@ -80,7 +80,7 @@ fn emulate(op: &Op, keys: &mut Keys<'_>) -> anyhow::Result<Value> {
     }));
     let call = Call::Txn(Box::new(Txn { compares: Vec::new(), then, or_else: Vec::new() }));
     let Answer::Txn(answer) = (keys.0)(&tag, &call)? else { return unsupported() };
-    for (micro, result) in micro_ops.iter_mut().zip(answer.told) {
+    for (micro, result) in micro_ops.iter_mut().zip(answer.results) {
         if let OpResult::Value(Some((text, _))) = result {
             micro[2] = text.parse::<u64>().map_or_else(|_| text.as_str().into(), Value::from);
         }

@@ -95,11 +95,11 @@ impl Simulation<'_> {
             },
             Call::Write(new) => {
                 states.push((Some(new), Some(made)));
-                (Answer::Done, Claim::made(Some(made), version))
+                (Answer::Done, Claim::created(Some(made), version))
             }
             Call::Cas { new, .. } => {
                 states.push((Some(new), Some(made)));
-                (Answer::CasDone, Claim::made(Some(made), version))
+                (Answer::CasDone, Claim::created(Some(made), version))
             }
             Call::Append(_) | Call::Delete | Call::Txn(_) => unreachable!("never generated"),
         };

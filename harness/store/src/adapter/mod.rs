@@ -362,7 +362,7 @@ fn cas_reply(answer: CasAnswer) -> (Answer, Claim, NodeId) {
 }
 
 fn claim_of(written: &Written) -> Claim {
-    Claim::made(Some(version(written.made)), written.replaced.map(version))
+    Claim::created(Some(version(written.created)), written.replaced.map(version))
 }
 
 pub(super) fn version(wire: WireVersion) -> Version {

@@ -78,10 +78,10 @@ impl Operations {
             "add" => classify(client.put(child.as_bytes(), value.as_bytes())).map(|_| Value::Null)?,
             "remove" => classify(client.delete(child.as_bytes())).map(|_| Value::Null)?,
             "list" => classify(list(client, &format!("{key}/"), op.value.as_u64().unwrap_or(1)))?,
-            "put" => revision(classify(client.put(key.as_bytes(), value.as_bytes()))?.made).into(),
+            "put" => revision(classify(client.put(key.as_bytes(), value.as_bytes()))?.created).into(),
             "delete" => {
                 let written = classify(client.delete(key.as_bytes()))?;
-                written.replaced.map(|_| revision(written.made)).into()
+                written.replaced.map(|_| revision(written.created)).into()
             }
             "watch" => {
                 let after = op.value.as_u64().context("a revision")?;

@@ -47,7 +47,7 @@ fn key(tag: &[u8], name: &str) -> Vec<u8> {
 /// Converts a reply. A read whose result is missing or of the wrong type is recorded as an absent key, which
 /// the checker will detect.
 pub(crate) fn to_answer(txn: &KeyTxn, answer: &TxnAnswer) -> Answer {
-    let made = Some(version(answer.made));
+    let created = Some(version(answer.created));
     let results = answer.results.iter().map(Some).chain(std::iter::repeat(None));
     let op_results =
         txn.branch(answer.succeeded).iter().zip(results).map(|(op, result)| match (op, result) {
@@ -57,10 +57,10 @@ pub(crate) fn to_answer(txn: &KeyTxn, answer: &TxnAnswer) -> Answer {
             (HistoryOp::Get(_), Some(TxnResult::Value(None) | TxnResult::Written { .. }) | None) => {
                 OpResult::Value(None)
             }
-            (HistoryOp::Put(..) | HistoryOp::Append(..), _) => OpResult::Made(made),
-            (HistoryOp::Delete(_), _) => OpResult::Made(None),
+            (HistoryOp::Put(..) | HistoryOp::Append(..), _) => OpResult::Created(created),
+            (HistoryOp::Delete(_), _) => OpResult::Created(None),
         });
-    Answer::Txn(Box::new(TxnRet { succeeded: answer.succeeded, told: op_results.collect() }))
+    Answer::Txn(Box::new(TxnRet { succeeded: answer.succeeded, results: op_results.collect() }))
 }
 
 #[cfg(test)]
@@ -81,10 +81,10 @@ mod tests {
         let sent = to_request(b"{b3}", &open);
         assert!(sent.keys().all(|key| key.starts_with(b"{b3}a")), "{sent:?}");
         assert!(sent.shard(64).is_ok() && sent.to_bytes().is_ok());
-        let made = WireVersion { epoch: 1, index: 7 };
-        let results = vec![TxnResult::Value(Some((b"20".to_vec(), made)))];
+        let created = WireVersion { epoch: 1, index: 7 };
+        let results = vec![TxnResult::Value(Some((b"20".to_vec(), created)))];
         for (succeeded, results) in [(true, vec![]), (false, results)] {
-            let answer = TxnAnswer { succeeded, made, results, node: NodeId(1) };
+            let answer = TxnAnswer { succeeded, created, results, node: NodeId(1) };
             assert!(to_answer(&open, &answer).fits(&Call::Txn(Box::new(open.clone()))), "{answer:?}");
         }
     }

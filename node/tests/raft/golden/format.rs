@@ -32,10 +32,10 @@ pub fn kind(message: &Message) -> &'static str {
 /// `n1 > n2: append 3@2 after 2@1, commit 1, term 2`.
 pub fn packet(Packet { from, to, message }: &Packet) -> String {
     let name = match message {
-        Message::RequestVote { last, handed_over, .. } => {
-            format!(" for a log up to {last}{}", if *handed_over { ", handed over" } else { "" })
+        Message::RequestVote { last, is_transfer, .. } => {
+            format!(" for a log up to {last}{}", if *is_transfer { ", handed over" } else { "" })
         }
-        Message::RequestVoteReply { asked: request_term, granted, .. } => {
+        Message::RequestVoteReply { request_term, granted, .. } => {
             format!(" {} to term {request_term}", if *granted { "yes" } else { "no" })
         }
         Message::AppendEntries { previous, entries, commit, .. } => {

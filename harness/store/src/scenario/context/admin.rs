@@ -220,7 +220,7 @@ fn follows(before: &Configuration, now: &Configuration) -> Step {
         ChangeCause::MoveEnded { shard, end: MoveEnd::Adopted, .. } => vec![shard],
         ChangeCause::MoveEnded { end: MoveEnd::Cancelled, .. }
         | ChangeCause::Created
-        | ChangeCause::Asked { .. }
+        | ChangeCause::Requested { .. }
         | ChangeCause::Members { .. } => vec![],
     };
     if changed != expected {

@@ -128,7 +128,7 @@ impl Testbed<'_> {
         let since = Instant::now();
         let outcome = self.client.request(&key, &Call::Append(Value::from(word.clone())))?;
         let index = match &outcome {
-            Outcome::Ok(_, claim) => claim.made.map_or(0, |made| made.index),
+            Outcome::Ok(_, claim) => claim.created.map_or(0, |created| created.index),
             Outcome::Failed(reason) | Outcome::Unknown(reason) => {
                 self.check()?;
                 return Halt::limit_missed(format!(

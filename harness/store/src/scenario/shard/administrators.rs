@@ -144,7 +144,7 @@ fn check_replies<'a>(
 ) -> Step<u32> {
     let mut changes_by_command: BTreeMap<CommandId, Vec<(u64, &AdminChange)>> = BTreeMap::new();
     for configuration in history {
-        if let ChangeCause::Asked { command, change } = &configuration.cause {
+        if let ChangeCause::Requested { command, change } = &configuration.cause {
             changes_by_command.entry(*command).or_default().push((configuration.number, change));
         }
     }

@@ -162,7 +162,7 @@ fn concurrent(testbed: &mut Testbed<'_>) -> Step {
         let numbers = [admin.join(&[temporary])?, admin.join(&[number])?, admin.leave(&[temporary])?];
         for changed in &numbers {
             let reported = admin.at(changed.number)?;
-            if !matches!(reported.cause, ChangeCause::Asked { command, .. } if command == changed.id) {
+            if !matches!(reported.cause, ChangeCause::Requested { command, .. } if command == changed.id) {
                 return Halt::violation(format!(
                     "{:?} was reported to have created {reported:?}, which has another cause",
                     changed.id
@@ -196,7 +196,7 @@ fn reconfigure(testbed: &mut Testbed<'_>, present: &mut Vec<u32>, joining: &[u32
     let before = testbed.settle(MOVES_TIME_MAX)?;
     let number = if leaving.is_empty() { testbed.join(joining)? } else { testbed.leave(leaving)? };
     let created = testbed.admin()?.at(number)?;
-    if number != before.number + 1 || !matches!(created.cause, ChangeCause::Asked { .. }) {
+    if number != before.number + 1 || !matches!(created.cause, ChangeCause::Requested { .. }) {
         return Halt::violation(format!("one change after configuration {} made {created:?}", before.number));
     }
     present.extend(joining);

@@ -118,12 +118,12 @@ fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answ
         let key = &format!("{tag}{}", op.key());
         match op {
             TxnOp::Get(_) => Ok(OpResult::Value(select(socket, key)?.map(|value| (value, None)))),
-            TxnOp::Append(_, value) => append(socket, key, value).map(|()| OpResult::Made(None)),
-            TxnOp::Put(_, value) => put(socket, key, value).map(|()| OpResult::Made(None)),
+            TxnOp::Append(_, value) => append(socket, key, value).map(|()| OpResult::Created(None)),
+            TxnOp::Put(_, value) => put(socket, key, value).map(|()| OpResult::Created(None)),
             TxnOp::Delete(_) => unsupported(),
         }
     });
-    Ok(Answer::Txn(Box::new(TxnRet { succeeded: true, told: results.collect::<anyhow::Result<_>>()? })))
+    Ok(Answer::Txn(Box::new(TxnRet { succeeded: true, results: results.collect::<anyhow::Result<_>>()? })))
 }
 
 fn select(socket: &mut Socket, key: &str) -> anyhow::Result<Option<Value>> {

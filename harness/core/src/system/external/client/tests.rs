@@ -280,7 +280,7 @@ fn transactions_use_lists_of_integers() {
         shell(r#"read line; echo '{"id":1,"type":"ok","value":[["append","{t}x",3],["r","{t}x",[1,3]]]}'"#);
     let then = vec![TxnOp::Append("x".into(), "3 ".into()), TxnOp::Get("x".into())];
     let call = Call::Txn(Box::new(Txn { compares: Vec::new(), then, or_else: Vec::new() }));
-    let op_results = vec![OpResult::Made(None), OpResult::Value(Some(("1 3 ".into(), None)))];
-    let answer = Answer::Txn(Box::new(TxnRet { succeeded: true, told: op_results }));
+    let op_results = vec![OpResult::Created(None), OpResult::Value(Some(("1 3 ".into(), None)))];
+    let answer = Answer::Txn(Box::new(TxnRet { succeeded: true, results: op_results }));
     assert_eq!(client.call("{t}", &call).0, Outcome::Ok(answer, Claim::default()));
 }

@@ -157,9 +157,9 @@ fn transact(socket: &mut Socket, tag: &str, txn: &KeyTxn) -> anyhow::Result<Answ
             let value = value_of(&reply["responses"][index]["response_range"])?;
             Ok(OpResult::Value(value.map(|value| (value, None))))
         }
-        _ => Ok(OpResult::Made(None)),
+        _ => Ok(OpResult::Created(None)),
     });
-    Ok(Answer::Txn(Box::new(TxnRet { succeeded, told: results.collect::<anyhow::Result<_>>()? })))
+    Ok(Answer::Txn(Box::new(TxnRet { succeeded, results: results.collect::<anyhow::Result<_>>()? })))
 }
 
 fn post(socket: &mut Socket, method: &str, request: &Json) -> anyhow::Result<Json> {
