@@ -11,8 +11,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ordeal_client::cli::KvArgs;
-use ordeal_harness::cli::HarnessCommand;
-use ordeal_harness::lab::sandbox::exec;
+use ordeal_harness::HarnessCommand;
+use ordeal_lab::sandbox::exec;
 use ordeal_mapreduce::cli::MrArgs;
 use ordeal_node::cli::NodeArgs;
 

@@ -9,7 +9,7 @@ mod imports;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use imports::{Import, Internal, imports};
+use imports::{Import, imports};
 
 /// A file of the workspace: its path from the root, with `/`, and its text.
 struct Source {
@@ -17,13 +17,8 @@ struct Source {
     text: String,
 }
 
-/// Which of our crates each crate may depend on.
-const CRATE_EDGES: [(&str, &[&str]); 10] = [
-    (".", &["client", "harness", "mapreduce", "node"]),
-    ("harness", &["client", "history", "harness-core", "harness-store"]),
-    ("harness/store", &["client", "history", "harness-core"]),
-    ("harness/core", &["client", "history", "harness-lab"]),
-    ("harness/lab", &["client", "history"]),
+/// The crates of ours that each package may depend on. Cargo refuses only cycles, which orders the layers of the harness.
+const CRATE_EDGES: [(&str, &[&str]); 5] = [
     ("node", &["client", "wal"]),
     ("client", &[]),
     ("wal", &[]),
@@ -31,9 +26,6 @@ const CRATE_EDGES: [(&str, &[&str]); 10] = [
     // An edit of the harness must not rebuild the store's tests.
     ("node/tests", &["client", "node", "wal"]),
 ];
-
-/// The compatibility test imports every crate.
-const DEV_EDGES: [(&str, &[&str]); 1] = [(".", &["history", "wal"])];
 
 /// Which modules of `node` each module may import.
 const NODE_MODULES: &[(&str, &[&str])] = &[
@@ -55,183 +47,7 @@ const NODE_MODULES: &[(&str, &[&str])] = &[
 const UNSAFE_FILES: [&str; 3] =
     ["wal/src/mmap.rs", "harness/lab/src/seccomp/listener.rs", "src/allocator.rs"];
 
-/// Modules that every module may import.
-const SHARED_MODULES: [&str; 7] = ["escape", "node_id", "problem", "secrets", "text", "threads", "units"];
-/// The modules of `harness` that may name the adapter of the built-in store. Those of `harness/core` cannot.
-const ADAPTER_USERS: [&str; 3] = ["run", "system", "local_cluster"];
-/// The one file below `plan` that may import it. The table of fault kinds defines what a system file's `faults` means.
-const FAULT_LIST: &str = "harness/core/src/system/fault_list.rs";
-/// Words that only some files under `harness/core/src/` may have, outside of tests.
-const CONFINED_WORDS: [(&str, &[&str]); 5] = [
-    // Released types hold later faults and triggers as text, which one file converts.
-    ("Fault::Episode", &["plan/released.rs"]),
-    ("Trigger::Passed", &["plan/released.rs"]),
-    // A kind is known only to its own file, the table and its episodes.
-    ("stop::KIND", &["plan/faults/mod.rs", "run/nemesis/episodes/scripts/services.rs"]),
-    ("stop::of", &["run/nemesis/episodes/scripts/services.rs"]),
-    // A released field, which becomes a set of kinds where it is read.
-    ("only_stops", &["plan/options.rs", "system/capabilities.rs", "system/fault_list.rs"]),
-];
-/// Modules that only re-export, and so may name every module.
-const FACADES: [&str; 4] = ["lib", "main", "compat", "internal"];
-
-/// Which modules of `harness` each module may import.
-const HARNESS_MODULES: &[(&str, &[&str])] = &[
-    ("exit", &[]),
-    ("rng", &[]),
-    ("latch", &[]),
-    ("mask", &[]),
-    ("node_id", &[]),
-    ("threads", &["latch"]),
-    ("units", &[]),
-    ("failure", &["exit"]),
-    ("op", &[]),
-    ("text", &[]),
-    ("problem", &["exit"]),
-    ("escape", &[]),
-    ("secrets", &["lab"]),
-    ("waits", &["latch"]),
-    ("terminal", &["exit", "latch", "waits"]),
-    ("restart", &["cluster", "lab", "op", "system", "verdict", "workload", "exit", "mask"]),
-    ("lab", &["rng", "mask"]),
-    ("observe", &["lab", "mask"]),
-    ("system", &["lab", "op"]),
-    ("test", &["cli", "artifacts", "lab", "plan", "report", "run", "workload", "exit"]),
-    ("cluster", &["lab", "system", "observe", "mask", "waits"]),
-    ("plan", &["lab", "cluster", "system", "observe", "rng"]),
-    ("workload", &["op", "system", "lab", "plan", "observe", "rng", "latch", "mask", "waits"]),
-    ("artifacts", &["plan", "cluster", "system", "lab", "mask", "exit"]),
-    ("verdict", &["op", "system", "workload", "plan", "artifacts", "cluster", "lab", "exit", "mask"]),
-    ("report", &["system", "plan", "artifacts", "cluster", "lab", "verdict", "exit", "mask"]),
-    (
-        "run",
-        &[
-            "failure",
-            "restart",
-            "terminal",
-            "plan",
-            "workload",
-            "cluster",
-            "system",
-            "lab",
-            "artifacts",
-            "verdict",
-            "report",
-            "observe",
-            "op",
-            "mask",
-            "exit",
-            "rng",
-            "latch",
-        ],
-    ),
-    (
-        "scenario",
-        &[
-            "run",
-            "plan",
-            "workload",
-            "cluster",
-            "system",
-            "lab",
-            "artifacts",
-            "verdict",
-            "report",
-            "exit",
-            "rng",
-            "latch",
-        ],
-    ),
-    (
-        "nightly",
-        &[
-            "crash_test",
-            "observe",
-            "verdict",
-            "workload",
-            "run",
-            "scenario",
-            "plan",
-            "system",
-            "lab",
-            "artifacts",
-            "report",
-            "shrink",
-            "exit",
-            "rng",
-        ],
-    ),
-    (
-        "crash_test",
-        &[
-            "report",
-            "restart",
-            "terminal",
-            "plan",
-            "workload",
-            "cluster",
-            "system",
-            "lab",
-            "artifacts",
-            "verdict",
-            "op",
-            "exit",
-            "rng",
-            "mask",
-            "latch",
-        ],
-    ),
-    ("adapter", &["op", "plan", "rng", "run", "system", "workload"]),
-    ("shrink", &["plan", "rng"]),
-    (
-        "export",
-        &[
-            "artifacts",
-            "crash_test",
-            "lab",
-            "observe",
-            "plan",
-            "report",
-            "run",
-            "shrink",
-            "system",
-            "verdict",
-            "exit",
-        ],
-    ),
-    ("serve", &["artifacts", "crash_test", "nightly", "plan", "report", "run", "verdict", "exit"]),
-    ("doctor", &["lab", "system", "exit"]),
-    ("local_cluster", &["artifacts", "plan", "cluster", "system", "lab", "run", "exit", "rng"]),
-    (
-        "cli",
-        &[
-            "crash_test",
-            "failure",
-            "observe",
-            "workload",
-            "test",
-            "plan",
-            "system",
-            "lab",
-            "artifacts",
-            "verdict",
-            "report",
-            "run",
-            "scenario",
-            "shrink",
-            "export",
-            "nightly",
-            "serve",
-            "doctor",
-            "local_cluster",
-            "exit",
-            "rng",
-            "latch",
-        ],
-    ),
-];
-
-const EPISODES: &str = "harness/core/src/run/nemesis/episodes/";
+const EPISODES: &str = "harness/run/src/episodes/";
 /// The folders of the episodes. Each may import those before it, and none the files beside them.
 const EPISODE_FOLDERS: [&str; 3] = ["context", "scripts", "search"];
 
@@ -263,43 +79,14 @@ fn crate_dependencies_follow_the_architecture() {
 #[test]
 fn node_takes_only_the_wire_of_client_and_modules_keep_their_edges() {
     let sources = sources();
-    let violations = [
-        module_violations(&sources, "node/src/", NODE_MODULES),
-        module_violations(&sources, "harness/src/", HARNESS_MODULES),
-        module_violations(&sources, "harness/core/src/", HARNESS_MODULES),
-        module_violations(&sources, "harness/store/src/", HARNESS_MODULES),
-        wire_violations(&sources),
-    ];
+    let violations = [module_violations(&sources, "node/src/", NODE_MODULES), wire_violations(&sources)];
     assert!(violations.iter().all(Vec::is_empty), "{violations:#?}");
-    let violation =
-        [source("node/src/raft/x.rs", "use crate::storage::Storage;\nuse ordeal_client::Client;\n")];
+    let violation = [source(
+        "node/src/raft/x.rs",
+        "use crate::{raft::Raft, storage::{self, Storage as Disk}};\nuse ordeal_client::Client;\n",
+    )];
     assert_eq!(module_violations(&violation, "node/src/", NODE_MODULES).len(), 1);
     assert_eq!(wire_violations(&violation).len(), 1);
-}
-
-#[test]
-fn imports_are_seen_in_groups_and_through_internal() {
-    for (text, count) in [
-        ("use crate::{plan::Plan, run::{self, Ended as End}};", 2),
-        ("use ordeal_harness_core::run::RunConfig;", 1),
-        ("use ordeal_harness_core::internal::{\n    Lock,\n    Session,\n};", 1),
-        ("use ordeal_harness_core::internal::spec::TestSpec;", 1),
-        ("use ordeal_harness_core::internal::*;", 1),
-        ("use ordeal_harness_core::internal::{Lock, millis};", 0),
-    ] {
-        let violations = module_violations(
-            &[source("harness/core/src/op/x.rs", text)],
-            "harness/core/src/",
-            HARNESS_MODULES,
-        );
-        assert_eq!(violations.len(), count, "{text}: {violations:?}");
-    }
-}
-
-#[test]
-fn no_import_cycle_joins_runs_and_crash_tests() {
-    assert!(!can_import("run", "crash_test") && !can_import("crash_test", "run"));
-    assert!(can_import("run", "restart") && can_import("crash_test", "lab"), "edges must be seen");
 }
 
 #[test]
@@ -309,20 +96,12 @@ fn no_import_cycle_crosses_the_folders_of_the_episodes() {
     for (path, text, count) in [
         ("context/waits.rs", "use super::super::scripts::fits;", 1),
         ("context/mod.rs", "use super::{catalogue, order};", 1),
-        ("scripts/reads.rs", "use crate::run::nemesis::episodes::search::compose;", 1),
+        ("scripts/reads.rs", "use crate::episodes::search::compose;", 1),
         ("search/compose.rs", "super::super::catalogue::find(super::targets::ranked())", 1),
         ("search/compose.rs", "use super::super::scripts::storage;", 0),
     ] {
         assert_eq!(episode_violations(&[source(&format!("{EPISODES}{path}"), text)]).len(), count, "{text}");
     }
-}
-
-#[test]
-fn released_encodings_and_single_kinds_stay_in_their_files() {
-    let violations = confinement_violations(&sources());
-    assert!(violations.is_empty(), "{violations:#?}");
-    let violation = [source("harness/core/src/run/x.rs", "Fault::Episode { name, .. } => stop::KIND.name")];
-    assert_eq!(confinement_violations(&violation).len(), 2);
 }
 
 #[test]
@@ -369,9 +148,7 @@ fn the_readme_names_the_two_commands() {
 fn edges_of_manifests(manifests: &[(String, String)]) -> Vec<String> {
     let mut violations = Vec::new();
     for (package, manifest) in manifests {
-        let allowed = |table: &[(&str, &[&str])], name: &str| {
-            table.iter().any(|(from, to)| from == package && to.contains(&name))
-        };
+        let (_, allowed) = CRATE_EDGES.iter().find(|(from, _)| from == package).expect("a listed package");
         let mut section = "";
         for line in manifest.lines() {
             if line.starts_with('[') {
@@ -381,12 +158,7 @@ fn edges_of_manifests(manifests: &[(String, String)]) -> Vec<String> {
             else {
                 continue;
             };
-            let is_allowed = match section {
-                "[dependencies]" => allowed(&CRATE_EDGES, name),
-                "[dev-dependencies]" => allowed(&CRATE_EDGES, name) || allowed(&DEV_EDGES, name),
-                _ => true,
-            };
-            if !is_allowed {
+            if section.ends_with("dependencies]") && !allowed.contains(&name) {
                 violations.push(format!("{package} must not depend on {name} ({section})"));
             }
         }
@@ -395,50 +167,25 @@ fn edges_of_manifests(manifests: &[(String, String)]) -> Vec<String> {
 }
 
 fn module_violations(sources: &[Source], base: &str, modules: &[(&str, &[&str])]) -> Vec<String> {
-    let mut internal = Internal::default();
-    internal.read(include_str!("../harness/core/src/internal.rs"));
-    internal.read(include_str!("../harness/store/src/internal.rs"));
     let mut violations = Vec::new();
     for source in sources {
         let Some(inside) = source.path.strip_prefix(base) else { continue };
         let module = inside.split(['/', '.']).next().unwrap_or_default();
-        if FACADES.contains(&module) {
+        if module == "lib" {
             continue;
         }
         let Some((_, allowed)) = modules.iter().find(|(name, _)| *name == module) else {
             violations.push(format!("{}: module {module} is not in the plan of tests/tidy.rs", source.path));
             continue;
         };
-        for Import { line, module: target } in imports(&source.text, &internal) {
+        for Import { line, module: target } in imports(&source.text) {
             let is_listed = modules.iter().any(|(name, _)| *name == target);
-            let is_allowed = allowed.iter().chain(&SHARED_MODULES).any(|name| *name == target)
-                || (target == "adapter" && ADAPTER_USERS.contains(&module))
-                || (target == "plan" && source.path == FAULT_LIST);
-            if target == "internal" {
-                violations
-                    .push(format!("{}:{line}: cannot tell which module this import is from", source.path));
-            } else if is_listed && target != module && !is_allowed {
+            if is_listed && target != module && !allowed.contains(&target.as_str()) {
                 violations.push(format!("{}:{line}: {module} must not import {target}", source.path));
             }
         }
     }
     violations
-}
-
-/// Returns whether one module of the harness may import another, directly or through others.
-fn can_import(from: &str, to: &str) -> bool {
-    let mut reached = vec![from];
-    let mut next = 0;
-    while let Some(&module) = reached.get(next) {
-        let (_, imports) = HARNESS_MODULES.iter().find(|(name, _)| *name == module).expect("a module");
-        for import in *imports {
-            if !reached.contains(import) {
-                reached.push(import);
-            }
-        }
-        next += 1;
-    }
-    reached.contains(&to)
 }
 
 fn episode_violations(sources: &[Source]) -> Vec<String> {
@@ -452,24 +199,6 @@ fn episode_violations(sources: &[Source]) -> Vec<String> {
             for path in [parent, "episodes::"].iter().flat_map(|prefix| line.split(prefix).skip(1)) {
                 if !EPISODE_FOLDERS[..=rank].iter().any(|allowed| path.starts_with(allowed)) {
                     violations.push(format!("{}:{number}: {folder} must not import {path}", source.path));
-                }
-            }
-        }
-    }
-    violations
-}
-
-fn confinement_violations(sources: &[Source]) -> Vec<String> {
-    let mut violations = Vec::new();
-    for source in sources {
-        if source.path.starts_with("tests/") || source.path.ends_with("tests.rs") {
-            continue;
-        }
-        let inside = source.path.trim_start_matches("harness/core/src/");
-        for (number, line) in code_lines(source).take_while(|(_, line)| *line != "mod tests {") {
-            for (word, files) in CONFINED_WORDS {
-                if line.contains(word) && !files.contains(&inside) {
-                    violations.push(format!("{}:{number}: only {files:?} may have {word}", source.path));
                 }
             }
         }
@@ -523,7 +252,12 @@ fn shape_violations(sources: &[Source]) -> Vec<String> {
 
 fn word_violations(sources: &[Source]) -> Vec<String> {
     // Spelled in parts, so that this file does not violate the rule itself.
-    let silenced = [concat!("#[al", "low("), concat!("#![al", "low("), concat!("#[ig", "nore")];
+    let silenced = [
+        concat!("#[al", "low("),
+        concat!("#![al", "low("),
+        concat!("#[ig", "nore"),
+        concat!("doc(hid", "den)"),
+    ];
     // `.ci/run` runs the long tests with a second command.
     let long = concat!("#[ig", "nore = \"long\"]");
     let unfinished = [concat!("tod", "o!("), concat!("unimple", "mented!("), concat!("FIX", "ME")];

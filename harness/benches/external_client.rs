@@ -8,8 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_harness::system::{ClientSetup, ExternalSystem, System};
 use ordeal_history::{Call, Outcome};
+use ordeal_system::{ClientSetup, ExternalSystem, System};
 
 const OPERATIONS: u32 = 50_000;
 const SYSTEM: &str = r#"

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::Parser;
-use ordeal_harness::cli::HarnessCommand;
-use ordeal_harness::lab::sandbox::exec;
+use ordeal_harness::HarnessCommand;
+use ordeal_lab::sandbox::exec;
 use serde_json::{Value, json};
 
 /// The messages that each node of the throughput test keeps in flight to its neighbour.

@@ -17,11 +17,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_harness::plan::KeyKind;
-use ordeal_harness::plan::{FaultKind, Options, Settings};
-use ordeal_harness::system::{ClientSetup, NodeView, Place, System, SystemClient};
-use ordeal_harness::workload::{KeyPool, Workers, WorkersConfig};
 use ordeal_history::{Answer, Call, Claim, Header, Outcome, Recorder};
+use ordeal_plan::{FaultKind, KeyKind, Options, Settings};
+use ordeal_system::{ClientSetup, NodeView, Place, System, SystemClient};
+use ordeal_workload::{KeyPool, Workers, WorkersConfig};
 
 const CLIENTS: u32 = 32;
 const TIME: Duration = Duration::from_secs(3);

@@ -9,7 +9,8 @@ mod test_node;
 
 use std::process::ExitCode;
 
-use ordeal_harness::lab::{self, LabKind, NetChoice};
+use ordeal_lab as lab;
+use ordeal_lab::{LabKind, NetChoice};
 use test_support::Need;
 
 fn main() -> ExitCode {
@@ -18,6 +19,7 @@ fn main() -> ExitCode {
     match args[..] {
         ["lab-exec", ..] => ExitCode::from(lab::sandbox::exec::execute(std::env::args_os().skip(2))),
         ["node", ..] => test_node::main(&args[1..]),
+        ["ordeal", ..] => runner::execute(&args),
         ["case", name] => {
             runner::die_with_parent();
             ExitCode::from(case(name))

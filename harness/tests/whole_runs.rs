@@ -11,30 +11,21 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use clap::Parser;
 use fake_store::{Bug, FakeStore};
-use ordeal_harness::artifacts::{Event, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
-use ordeal_harness::cli::HarnessCommand;
-use ordeal_harness::lab::{self, Choice, LabKind, NetChoice};
-use ordeal_harness::latch::Latch;
-use ordeal_harness::plan::Options;
-use ordeal_harness::plan::{FaultKind, ReadLevel, Settings, WorkloadName, draw};
-use ordeal_harness::report::text;
-use ordeal_harness::run::interrupt::Interrupt;
-use ordeal_harness::run::progress::Screen;
-use ordeal_harness::run::replay::Replay;
-use ordeal_harness::scenario::{ScenarioContext, find, perform};
-use ordeal_harness::system::System;
-use ordeal_harness::verdict::{RunFacts, conclude};
-use ordeal_harness_core::internal::spec::{Checks, Environment, TestSpec};
+use ordeal_base::latch::Latch;
+use ordeal_harness_store::scenario::{ScenarioContext, find, perform};
 use ordeal_history::Budget;
-
-/// The harness's command line.
-#[derive(Parser)]
-struct Cli {
-    #[command(subcommand)]
-    command: HarnessCommand,
-}
+use ordeal_lab as lab;
+use ordeal_lab::{Choice, LabKind, NetChoice};
+use ordeal_output::exit::Cause;
+use ordeal_output::interrupt::Interrupt;
+use ordeal_output::progress::Screen;
+use ordeal_plan::{FaultKind, Options, ReadLevel, Settings, WorkloadName, draw};
+use ordeal_report::text;
+use ordeal_results::artifacts::{Event, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
+use ordeal_results::verdict::{RunFacts, conclude};
+use ordeal_run::spec::{Checks, Environment, TestSpec};
+use ordeal_system::System;
 
 const CASES: [(&str, fn()); 37] = [
     ("a_healthy_register_is_valid", || healthy(WorkloadName::REGISTER)),
@@ -91,6 +82,7 @@ fn main() -> ExitCode {
     match args[..] {
         ["lab-exec", ..] => ExitCode::from(lab::sandbox::exec::execute(std::env::args_os().skip(2))),
         ["node", ..] => fake_store::main(&args[1..]),
+        ["ordeal", ..] => runner::execute(&args),
         ["case", name] => {
             runner::die_with_parent();
             let (_, case) =
@@ -295,7 +287,9 @@ fn requirement() {
     // A summary from an older version does not record the required number of operations.
     let run = Store::at(dir.path()).find("latest").unwrap();
     run.write_summary(&Summary { require_ops: None, ..summary }).unwrap();
-    let error = Replay::of(&run).expect_err("the requirement is unknown").to_string();
+    let output = runner::output_of(&["ordeal", "replay", run.path().to_str().unwrap(), "--net=proxy"]);
+    assert_eq!(output.status.code(), Some(Cause::BadInput.code().into()));
+    let error = String::from_utf8_lossy(&output.stderr);
     assert!(error.contains("did not record --require-ops") && error.contains("hint: "), "{error}");
 }
 
@@ -312,7 +306,7 @@ fn with_kills(store: &Path, require: &[&str]) -> Case {
 fn recheck(store: &Path) -> ExitCode {
     let run = Store::at(store).find("latest").expect("latest leads to the run");
     let args = ["ordeal", "check", run.path().to_str().expect("a UTF-8 path")];
-    Cli::try_parse_from(args).expect("valid flags").command.execute()
+    runner::execute(&args)
 }
 
 fn slow_recovery() {

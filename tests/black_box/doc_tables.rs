@@ -26,13 +26,13 @@ fn the_manual_lists_every_episode() {
 
 #[test]
 fn the_manual_lists_every_weak_kind() {
-    assert_tables_list("docs/verdicts.md", "`kind`", &weak_kinds("harness/core/src/verdict"));
-    assert_tables_list("docs/crash-test.md", "`kind`", &weak_kinds("harness/core/src/crash_test"));
+    assert_tables_list("docs/verdicts.md", "`kind`", &weak_kinds("harness/results/src/verdict"));
+    assert_tables_list("docs/crash-test.md", "`kind`", &weak_kinds("harness/crash/src"));
 }
 
 #[test]
 fn the_manual_lists_every_key_of_a_system_file() {
-    let source = read("harness/core/src/system/external/file.rs");
+    let source = read("harness/system/src/external/file.rs");
     let fields = between(&source, "struct SystemFile {", "\n}");
     let mut keys = captures(r"pub\(super\) (\w+):", fields);
     for field in captures(r#"(?:skip|rename = "\w+")\)\]\s+pub\(super\) (\w+):"#, fields) {
@@ -44,7 +44,7 @@ fn the_manual_lists_every_key_of_a_system_file() {
 
 #[test]
 fn the_manual_lists_every_key_of_a_role() {
-    let source = read("harness/core/src/system/external/roles.rs");
+    let source = read("harness/system/src/external/roles.rs");
     let mut keys = captures(r"(\w+): ", between(&source, "struct RoleTable {", "$("));
     keys.extend(captures(r"(\w+): ", between(&source, "\nrole_table! {", "\n}")));
     assert_tables_list("docs/systems.md", "Key of a role", &keys);

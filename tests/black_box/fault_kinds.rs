@@ -250,8 +250,8 @@ fn slow_the_kind_in_the_guide_touches_two_files_and_every_place_takes_it() {
     let guide = tree.read("CONTRIBUTING.md");
     let section = guide.split_once("### A fault kind").unwrap().1;
     let code = section.split_once("```rust\n").unwrap().1.split_once("```").unwrap().0;
-    tree.write("harness/core/src/plan/faults/slow_sync.rs", code);
-    tree.edit("harness/core/src/plan/faults/mod.rs", "\n];", "\n    &slow_sync::KIND,\n];\nmod slow_sync;");
+    tree.write("harness/plan/src/faults/slow_sync.rs", code);
+    tree.edit("harness/plan/src/faults/mod.rs", "\n];", "\n    &slow_sync::KIND,\n];\nmod slow_sync;");
 
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fault-example");
     shell(tree.0.path(), &format!("'{}' build --locked --target-dir '{}'", env!("CARGO"), target.display()));

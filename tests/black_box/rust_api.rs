@@ -4,9 +4,11 @@ use std::panic::catch_unwind;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use ordeal_harness::lab::disk::DiskModel;
-use ordeal_harness::lab::{LabKind, NetChoice};
-use ordeal_harness::plan::{ReadLevel, Strategy};
+use ordeal_harness::DiskModel;
+use ordeal_harness::LabKind;
+use ordeal_harness::NetChoice;
+use ordeal_harness::ReadLevel;
+use ordeal_harness::Strategy;
 use ordeal_harness::{
     BuiltinWorkload, Consistency, Fault, FaultKind, Nemesis, NemesisContext, NodeId, Outcome, Step, Test,
     TestResult, Victims,

@@ -50,6 +50,14 @@ fn no_optimized_library_builds_its_own_unit_tests() {
     assert!(libraries > 0, "the optimized libraries must be seen");
 }
 
+/// The harness sees no more of a node than any client does.
+#[test]
+fn the_harness_links_neither_the_node_nor_its_log() {
+    let crates = crates_with_features(&["--package=ordeal-harness", "--edges=normal,build,dev"]);
+    let has = |name: &str| crates.iter().any(|line| line.starts_with(&format!("ordeal-{name} ")));
+    assert!(has("client") && has("lab") && !has("node") && !has("wal"), "{crates:#?}");
+}
+
 /// Returns a line for each crate of a build, with its version and its features.
 fn crates_with_features(flags: &[&str]) -> BTreeSet<String> {
     let tree = cargo(&[&["tree", "--prefix=none", "--format={p} [{f}]"], flags].concat());

@@ -1,9 +1,6 @@
-//! Finds the modules that a file imports, also through groups in braces and through `internal`.
+//! Finds the modules that a file imports, also through groups in braces.
 
-use std::collections::BTreeMap;
-
-/// The crates whose modules have one set of names: the importing crate, and those that the harness re-exports.
-const ROOTS: [&str; 3] = ["crate::", "ordeal_harness_core::", "ordeal_harness_store::"];
+const ROOT: &str = "crate::";
 
 /// A top-level module that a file names.
 #[derive(Debug, PartialEq, Eq)]
@@ -12,30 +9,8 @@ pub(super) struct Import {
     pub(super) module: String,
 }
 
-/// For each name that an `internal` module exports, the top-level module that defines it.
-#[derive(Default)]
-pub(super) struct Internal(BTreeMap<String, String>);
-
-impl Internal {
-    /// Adds the exports of an `internal.rs`: its `pub use crate::…` items, and the `name = path;` lines of its macro.
-    pub(super) fn read(&mut self, text: &str) {
-        for rest in text.split("pub use crate::").skip(1) {
-            for path in expand(&mut &*rest) {
-                if let [module, .., name] = &path[..] {
-                    self.0.insert((*name).to_owned(), (*module).to_owned());
-                }
-            }
-        }
-        for line in text.lines() {
-            if let Some((name, mut rest)) = line.trim().split_once(" = ") {
-                self.0.insert(name.to_owned(), identifier(&mut rest).to_owned());
-            }
-        }
-    }
-}
-
-/// Returns the imports of a file. A name that `internal` does not export is returned as the module `internal`.
-pub(super) fn imports(text: &str, internal: &Internal) -> Vec<Import> {
+/// Returns the imports of a file.
+pub(super) fn imports(text: &str) -> Vec<Import> {
     // Comments become empty lines, so that the numbers stay right.
     let mut code = String::new();
     for line in text.lines() {
@@ -45,16 +20,10 @@ pub(super) fn imports(text: &str, internal: &Internal) -> Vec<Import> {
         code.push('\n');
     }
     let mut found = Vec::new();
-    for root in ROOTS {
-        for (at, _) in code.match_indices(root) {
-            let line = code[..at].matches('\n').count() + 1;
-            for path in expand(&mut &code[at + root.len()..]) {
-                let module = match path[..] {
-                    ["internal", name, ..] => internal.0.get(name).map_or("internal", String::as_str),
-                    _ => path[0],
-                };
-                found.push(Import { line, module: module.to_owned() });
-            }
+    for (at, _) in code.match_indices(ROOT) {
+        let line = code[..at].matches('\n').count() + 1;
+        for path in expand(&mut &code[at + ROOT.len()..]) {
+            found.push(Import { line, module: path[0].to_owned() });
         }
     }
     found.dedup();

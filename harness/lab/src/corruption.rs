@@ -11,14 +11,15 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fmt;
 use std::fs::{self, File};
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::{fmt, io};
 
 use anyhow::{Context, bail, ensure};
+use ordeal_base::mask;
+use ordeal_base::text::write_name;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -26,8 +27,6 @@ use serde::{Deserialize, Serialize};
 
 use super::directory;
 use super::sandbox::command::run_lab_exec;
-use crate::mask;
-use crate::text::write_name;
 
 const SECTOR: usize = 512;
 const BLOCK: usize = 4096;

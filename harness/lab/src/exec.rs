@@ -24,23 +24,21 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, open};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
-use nix::sys::prctl;
-use nix::sys::ptrace;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::stat::Mode as Permissions;
+use nix::sys::{prctl, ptrace};
 use nix::unistd::{getegid, geteuid, getppid, setsid};
 
 use crate::disk::{intercept, self_test};
 use crate::machine::{Machine, container, host, user};
 use crate::procfs::status_field;
+pub use crate::sandbox::command::SELF;
 use crate::sandbox::command::{Session, this_program};
 use crate::sandbox::ids::map_ids;
 use crate::sandbox::pids;
 use crate::sandbox::probe::Trial;
 use crate::sandbox::signals::{FORWARDED, Reap, SETUP_FAILED, SignalForwarder};
 use crate::{clocks, corruption, directory};
-
-pub use crate::sandbox::command::SELF;
 
 /// The user and group id of `nobody`.
 const NOBODY: u32 = 65_534;

@@ -18,22 +18,15 @@ pub mod directory;
 pub mod disk;
 pub mod exec;
 pub mod image;
-pub mod latch;
 pub mod limits;
 pub mod machine;
-pub mod mask;
 pub mod net;
-pub mod node_id;
 pub mod procfs;
-pub mod rng;
 pub mod router;
 pub mod sandbox;
 pub mod seccomp;
 pub mod stalls;
-pub mod text;
-pub mod threads;
 pub mod tracer;
-pub mod units;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -45,12 +38,12 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
-pub use net::impairment::Impairment;
-pub use net::kernel::KernelLab;
-pub use net::partition::Shape;
-pub use net::proxy::{Count, CutMode, Direction, FaultProfile, Frames, ProxyLab, Tally, Traffic};
-pub use sandbox::command::{Choice, is_inside};
-pub use sandbox::enter::{NetChoice, choose, reexec_inside};
+pub use self::net::impairment::Impairment;
+pub use self::net::kernel::KernelLab;
+pub use self::net::partition::Shape;
+pub use self::net::proxy::{Count, CutMode, Direction, FaultProfile, Frames, ProxyLab, Tally, Traffic};
+pub use self::sandbox::command::{Choice, is_inside};
+pub use self::sandbox::enter::{NetChoice, choose, reexec_inside};
 
 /// How long a link must stay silent to count as cut: 100 times a probe's usual latency.
 pub const SILENCE: Duration = Duration::from_millis(100);
@@ -284,7 +277,7 @@ pub enum LabKind {
 
 impl fmt::Display for LabKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        crate::text::write_name(self, f)
+        ordeal_base::text::write_name(self, f)
     }
 }
 

@@ -1,11 +1,11 @@
 //! `ordeal catalog`.
 
 use clap::Args;
+use ordeal_harness_store::scenario::{Scenario, catalog};
 use serde::Serialize;
 
 use super::CommandResult;
 use super::output::{json_lines, print};
-use crate::scenario::{Scenario, catalog};
 
 /// Flags of `ordeal catalog`.
 #[derive(Debug, Args)]

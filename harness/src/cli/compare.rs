@@ -1,12 +1,12 @@
 //! `ordeal compare`.
 
 use clap::Args;
-use ordeal_harness_core::internal::{Comparison, Side};
+use ordeal_report::compare::{Comparison, Side};
+use ordeal_results::artifacts::LATEST;
 
 use super::input::Recorded;
 use super::output::{print, print_json};
 use super::{CommandResult, StoreArgs, input_error};
-use crate::artifacts::LATEST;
 
 /// Flags of `ordeal compare`.
 #[derive(Debug, Args)]

@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ordeal_history::formats::{Conversion, Converted, FaultNote, Format, FormatError, edn_text};
+use ordeal_output::progress::say;
+use ordeal_results::artifacts::FaultSpan;
 use serde::Serialize;
 
 use super::input::{HistoryArgs, Subject, warn};
 use super::outfile::{is_stdout, write_atomically};
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
-use crate::artifacts::FaultSpan;
-use crate::run::progress::say;
 
 /// Flags of `ordeal convert`.
 #[derive(Debug, Args)]

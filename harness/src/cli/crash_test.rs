@@ -5,25 +5,27 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::plan::Options;
 use anyhow::{Context, anyhow};
 use clap::{Args, FromArgMatches, ValueEnum};
-use ordeal_harness_core::internal::crash_test::{
-    self, COMMANDS, Commands, Config, Fault, KeptImage, Outside, Program, SETTINGS, Server, StoredTest,
+use ordeal_base::rng::fresh_seed;
+use ordeal_base::text::one_line;
+use ordeal_crash as crash_test;
+use ordeal_crash::{
+    COMMANDS, Commands, Config, Fault, KeptImage, Outside, Program, SETTINGS, Server, StoredTest,
 };
-use ordeal_harness_core::internal::secrets;
-use ordeal_harness_core::internal::spec::{Adapter, Checks, Environment, Request, TestSpec};
-use ordeal_harness_core::internal::{FILE_NAME, one_line};
 use ordeal_history::check::isolation::ConsistencyModel;
+use ordeal_lab as lab;
+use ordeal_lab::disk::DiskModel;
+use ordeal_lab::{LabKind, NetChoice};
+use ordeal_output::secrets;
+use ordeal_plan::{FaultKind, FaultSelection, Options, Schedule, Strategy};
+use ordeal_results::artifacts::Store;
+use ordeal_run::spec::{Adapter, Checks, Environment, Request, TestSpec};
+use ordeal_system::external::FILE_NAME;
 
 use super::output::{print, print_json};
 use super::run::{Output, execute_request};
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
-use crate::artifacts::Store;
-use crate::lab::disk::DiskModel;
-use crate::lab::{self, LabKind, NetChoice};
-use crate::plan::{FaultKind, FaultSelection, Schedule, Strategy};
-use crate::rng::fresh_seed;
 use crate::run::adapter;
 use crate::run::replay::{Entry, enter};
 

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
-use ordeal_harness_core::internal::printable;
-use ordeal_harness_core::internal::secrets;
+use ordeal_base::text::printable;
 use ordeal_history::display::shell_word;
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::say;
+use ordeal_output::secrets;
+use ordeal_results::artifacts::{LATEST, RunDir, RunState, Store, Summary};
 
 use super::output::print;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, usage_error};
-use crate::artifacts::{LATEST, RunDir, RunState, Store, Summary};
-use crate::exit::Cause;
 use crate::export::{CrashExport, RunExport, SCHEDULE, SetUp, Written};
-use crate::run::progress::say;
 use crate::run::replay::applicable;
 
 /// Flags of `ordeal export`.

@@ -11,22 +11,25 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use clap::Args;
 use clap::builder::BoolishValueParser;
-use ordeal_harness_core::internal::histories::{self, RunHistory};
-use ordeal_harness_core::internal::{FILE_NAME, FileListing, JepsenTest, OwnHistory};
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::check::{Analysis, CheckError, Checked, Consistency, Pipeline, Strictness};
 use ordeal_history::display::{printable, shell_word};
 use ordeal_history::formats::{Format, Input, Origins, is_report};
 use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, Verdict};
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::{Screen, say};
+use ordeal_report::listing::FileListing;
+use ordeal_results::artifacts::jepsen::JepsenTest;
+use ordeal_results::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
+use ordeal_results::verdict::histories::RunHistory;
+use ordeal_results::verdict::{Observations, histories};
+use ordeal_system::external::FILE_NAME;
+use ordeal_workload::own_check::OwnHistory;
 
 use super::own_program::{ModelChoice, Program, Role};
 use super::watchdog::Watchdog;
 use super::{Failure, StoreArgs, input_error, set_up_error, time, usage_error};
-use crate::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
-use crate::exit::Cause;
-use crate::run::progress::{Screen, say};
-use crate::verdict::Observations;
 
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {

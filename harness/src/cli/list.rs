@@ -3,17 +3,19 @@
 use std::path::Path;
 
 use clap::Args;
-use ordeal_harness_core::internal::crash_test::{CRASH_TESTS, StoredTest};
-use ordeal_harness_core::internal::{RunResult, millis, one_line};
+use ordeal_base::text::one_line;
+use ordeal_base::units::millis;
+use ordeal_crash::{CRASH_TESTS, StoredTest};
 use ordeal_history::display::shortened;
+use ordeal_output::progress::say;
+use ordeal_plan::seconds;
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_results::artifacts::{RunDir, RunState, Store};
 use serde::Serialize;
 
 use super::output::{json_lines, print};
 use super::{CommandResult, StoreArgs, input_error};
-use crate::artifacts::{RunDir, RunState, Store};
 use crate::nightly::store::{self as nightly, FAILURES};
-use crate::plan::seconds;
-use crate::run::progress::say;
 
 /// A crash test has its command in place of a workload.
 const WORKLOAD_CHARS_MAX: usize = 24;

@@ -7,17 +7,22 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
-use ordeal_harness_core::internal::{JepsenTest, Listing, LogFollower, NodeNames, histories, recorded};
 use ordeal_history::display::{Row, printable, shortened};
 use ordeal_history::{Budget, OpId};
+use ordeal_output::progress::say;
+use ordeal_plan::node_names::NodeNames;
+use ordeal_report::listing::Listing;
+use ordeal_report::{call_text, result_text};
+use ordeal_results::artifacts::jepsen::JepsenTest;
+use ordeal_results::artifacts::logs::LogFollower;
+use ordeal_results::artifacts::{LATEST, LogLine, RunDir, RunState};
+use ordeal_results::verdict::histories;
+use ordeal_results::verdict::workload::recorded;
 use regex_lite::Regex;
 
 use super::input::Recorded;
 use super::output::ignore_closed_pipe;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
-use crate::artifacts::{LATEST, LogLine, RunDir, RunState};
-use crate::report::{call_text, result_text};
-use crate::run::progress::say;
 
 /// The characters of an operation's argument or result that are shown.
 const VALUE_CHARS: usize = 60;

@@ -5,23 +5,20 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use crate::plan::FaultSupport;
 use anyhow::{Context, anyhow, ensure};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, value_parser};
-use ordeal_harness_core::internal::check_executable;
-use ordeal_harness_core::internal::maelstrom::{
-    CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number,
-};
-use ordeal_harness_core::internal::registry;
-use ordeal_harness_core::internal::spec::{Checks, Environment, Request};
 use ordeal_history::display::shell_word;
+use ordeal_output::progress::say;
+use ordeal_plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number};
+use ordeal_plan::{FaultKind, FaultSelection, FaultSupport, KEYS_MAX, Options, Strategy, WorkloadName};
+use ordeal_run::spec::{Checks, Environment, Request};
+use ordeal_system::maelstrom::check_executable;
+use ordeal_workload::registry;
 
 use super::run::{Output, execute_request};
 use super::{CommandResult, Failure, StoreArgs, set_up_error, usage_error};
-use crate::plan::{FaultKind, FaultSelection, KEYS_MAX, Options, Strategy, WorkloadName};
 use crate::run::hint;
-use crate::run::progress::say;
 
 const EXAMPLES: &str = "Examples:
   ordeal maelstrom test -w echo --bin ./node --node-count 1 --time-limit 10

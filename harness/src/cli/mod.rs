@@ -1,7 +1,7 @@
 //! The harness's subcommands, such as `ordeal run`, `check` and `report`.
 //!
 //! Results go to stdout and everything else to stderr. An error is one line with a hint, and the exit code
-//! gives its kind (see [`crate::exit`]).
+//! gives its kind (see [`ordeal_output::exit`]).
 
 mod catalog;
 mod check;
@@ -36,14 +36,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use ordeal_harness_core::internal::Failure;
-use ordeal_harness_core::internal::spec::FileAdapter;
+use ordeal_output::exit::Cause;
+use ordeal_output::failure::Failure;
+use ordeal_output::progress::{explain, say};
+use ordeal_run::spec::FileAdapter;
 
 use crate::doctor::{self, DoctorArgs};
-use crate::exit::Cause;
 use crate::local_cluster;
 use crate::local_cluster::ClusterArgs;
-use crate::run::progress::{explain, say};
 
 /// The commands of the harness.
 #[derive(Debug, Subcommand)]

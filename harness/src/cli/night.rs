@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
+use ordeal_output::secrets;
+use ordeal_results::artifacts::{LATEST, Store};
 
 use super::outfile::write_atomically;
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, input_error, set_up_error};
-use crate::artifacts::{LATEST, Store};
 use crate::nightly::report::Report;
 use crate::nightly::store::{FAILURES, PAGE, is_store};
-use ordeal_harness_core::internal::secrets;
 
 /// Returns the results directory that a name stands for. `latest` stands for a `--store` that is one.
 pub(super) fn find(name: &str, store: &Path) -> Option<PathBuf> {

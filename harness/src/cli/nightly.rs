@@ -5,15 +5,18 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use ordeal_harness_core::internal::episodes::time_for_roles;
-use ordeal_harness_core::internal::secrets;
-use ordeal_harness_core::internal::spec::FileAdapter;
-use ordeal_harness_core::internal::{maelstrom, millis};
+use ordeal_base::units::millis;
+use ordeal_lab::clocks::Speed;
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::{explain, say};
+use ordeal_output::secrets;
+use ordeal_plan::maelstrom;
+use ordeal_run::episodes::time_for_roles;
+use ordeal_run::spec::FileAdapter;
+use ordeal_system::System;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
-use crate::exit::Cause;
-use crate::lab::clocks::Speed;
 use crate::nightly::build::Build;
 use crate::nightly::config::{Config, Settings, Time, crash_test_args, parse_size};
 use crate::nightly::merge::{self, Source};
@@ -23,8 +26,6 @@ use crate::nightly::shard::Shard;
 use crate::nightly::store::{Store, note_failed_start, read_records};
 use crate::nightly::{profiles, runner};
 use crate::run::child::dry_run;
-use crate::run::progress::{explain, say};
-use crate::system::System;
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
 const MAX_DISK_BYTES: u64 = 5 << 30;
@@ -237,7 +238,7 @@ impl NightlyArgs {
             parameters_vary: file.as_ref().is_some_and(|file| !file.summary.vary.is_empty()),
             require_coverage: self.require_coverage,
             max_disk_bytes,
-            seed: self.seed.unwrap_or((crate::rng::fresh_cluster_id() >> 32) as u32),
+            seed: self.seed.unwrap_or((ordeal_base::rng::fresh_cluster_id() >> 32) as u32),
             shard: self.shard.unwrap_or_default(),
             batch_job: self.shard.and_then(Shard::batch_job),
             fail_fast: self.fail_fast,

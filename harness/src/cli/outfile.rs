@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use anyhow::anyhow;
+use ordeal_output::exit::Cause;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::output::ignore_closed_pipe;
 use super::{Failure, set_up_error};
-use crate::exit::Cause;
 
 /// Calls `write` with a temporary path, then moves the result to `output`.
 pub(super) fn write_atomically<T>(

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use ordeal_harness_core::internal::secrets;
 use ordeal_history::display::printable;
+use ordeal_output::secrets;
 use serde::Serialize;
 
 use super::{CommandResult, Failure, set_up_error};

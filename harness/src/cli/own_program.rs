@@ -6,9 +6,11 @@ use std::str::FromStr;
 use std::time::Instant;
 
 use anyhow::anyhow;
-use ordeal_harness_core::internal::{Launch, OwnCheck, OwnHistory, millis};
+use ordeal_base::units::millis;
 use ordeal_history::check::{Analysis, Pipeline};
 use ordeal_history::models::ModelKind;
+use ordeal_lab::sandbox::command::Launch;
+use ordeal_workload::own_check::{OwnCheck, OwnHistory};
 
 use super::{Failure, set_up_error};
 

@@ -6,20 +6,24 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ordeal_harness_core::internal::{RunResult, add_real_time_replay, has_episodes, millis, rescale};
+use ordeal_base::latch::Latch;
+use ordeal_base::units::millis;
+use ordeal_lab as lab;
+use ordeal_lab::clocks::Speed;
+use ordeal_lab::{LabKind, NetChoice};
+use ordeal_output::exit::Cause;
+use ordeal_output::interrupt::Interrupt;
+use ordeal_output::progress::{explain, say};
+use ordeal_plan::timing::rescale;
+use ordeal_plan::{Schedule, has_episodes, timed_families};
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_results::artifacts::{RealTimeReplay, Recurrence, Store, Summary};
+use ordeal_run::amend::add_real_time_replay;
 
 use super::replay::{describe, load};
-use crate::artifacts::{RealTimeReplay, Recurrence, Store, Summary};
-use crate::exit::Cause;
-use crate::lab::clocks::Speed;
-use crate::lab::{self, LabKind, NetChoice};
-use crate::latch::Latch;
 use crate::nightly::skipped_replays;
-use crate::plan::{Schedule, timed_families};
 use crate::run::child::{ALL_FAILURES, SKIP_REPLAY_VARIABLE};
-use crate::run::interrupt::Interrupt;
 use crate::run::pool::Pool;
-use crate::run::progress::{explain, say};
 use crate::shrink::suspected_schedules;
 
 /// The directory, within the run's own, of the replays that failed.

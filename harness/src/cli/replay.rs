@@ -1,22 +1,24 @@
 //! `ordeal replay`: reruns a stored schedule and measures how often its result reproduces.
 
 use clap::Args;
-use ordeal_harness_core::internal::{millis, printable, router};
+use ordeal_base::text::printable;
+use ordeal_base::units::millis;
+use ordeal_lab as lab;
+use ordeal_lab::NetChoice;
+use ordeal_lab::clocks::Speed;
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::{explain, say};
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
 use serde::Serialize;
 
 use super::output::{print, print_json};
 use super::replay_confidence::{ABORT, Conclusion, Trial, UNTESTABLE, parse_percent};
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error};
-use crate::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
-use crate::exit::Cause;
-use crate::lab::clocks::Speed;
-use crate::lab::{self, NetChoice};
 use crate::run::child::most_severe;
 use crate::run::pool::Pool;
-use crate::run::progress::{explain, say};
 use crate::run::replay::{Replay, has};
 use crate::shrink::Rate;
-use ordeal_harness_core::internal::RunResult;
 
 const TIMES_DEFAULT: u32 = 10;
 
@@ -197,8 +199,9 @@ fn replay(args: &ReplayArgs) -> CommandResult {
 /// Finds a run and prepares its replays. A missing run fails before the network is tried.
 pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir, Replay), Failure> {
     let run = store.find(name).map_err(input_error)?;
-    let choice = if run.is_routed() { Ok(router::choice()) } else { lab::choose(net) };
-    choice.map_err(set_up_error)?;
+    if !run.is_routed() {
+        lab::choose(net).map_err(set_up_error)?;
+    }
     let replay = Replay::of(&run).map_err(input_error)?;
     Ok((run, replay))
 }

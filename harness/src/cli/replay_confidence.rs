@@ -1,10 +1,10 @@
 //! `ordeal replay --confidence`: decides whether a failure is gone, with the exit codes of `git bisect run`.
 
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::say;
+use ordeal_results::artifacts::Summary;
 use serde::Serialize;
 
-use crate::artifacts::Summary;
-use crate::exit::Cause;
-use crate::run::progress::say;
 use crate::shrink::{Rate, percent};
 
 /// Git skips such a commit.

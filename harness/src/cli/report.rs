@@ -7,18 +7,18 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use ordeal_harness_core::internal::secrets;
-use ordeal_harness_core::internal::{file_page, html_around, repeat};
 use ordeal_history::Budget;
+use ordeal_output::exit::Cause;
+use ordeal_output::secrets;
+use ordeal_report::page::{file_page, html_around};
+use ordeal_report::{GENERATOR, repeat};
+use ordeal_results::artifacts::{LATEST, RunDir, RunState, Store};
+use ordeal_results::verdict::{Concluded, RunFacts, conclude, packets_around, reload};
 
 use super::input::{HistoryArgs, is_history, stream};
 use super::outfile::{is_stdout, write_atomically};
 use super::output::print;
 use super::{CommandResult, input_error, night, set_up_error, time, usage_error};
-use crate::artifacts::{LATEST, RunDir, RunState, Store};
-use crate::exit::Cause;
-use crate::report::GENERATOR;
-use crate::verdict::{Concluded, RunFacts, conclude, packets_around, reload};
 
 /// The [`GENERATOR`] tag occurs within this many bytes of the start of a report.
 const HEAD_BYTES: u64 = 512;

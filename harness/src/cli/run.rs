@@ -4,23 +4,25 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use crate::plan::FaultSelection;
-use crate::plan::Schedule;
 use clap::{Args, Command, Id};
-use ordeal_harness_core::internal::spec::{self, Checks, Environment, Request, ScheduleFile, TestSpec};
-use ordeal_harness_core::internal::{KindSet, Memories, NodeNames, Requirement};
+use ordeal_base::rng::fresh_seed;
+use ordeal_cluster::observe::memory::Memories;
 use ordeal_history::Budget;
+use ordeal_lab::NetChoice;
+use ordeal_plan::node_names::NodeNames;
+use ordeal_plan::{FaultSelection, KindSet, Schedule};
+use ordeal_report::text;
+use ordeal_results::artifacts::require::Requirement;
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_run::spec;
+use ordeal_run::spec::{Checks, Environment, Request, ScheduleFile, TestSpec};
 
 use super::output::{print, print_json};
 use super::scenarios::{self, ScenarioOptions};
 use super::settings::Flags;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time};
-use crate::lab::NetChoice;
-use crate::report::text;
-use crate::rng::fresh_seed;
 use crate::run::replay::delegate;
 use crate::run::{Ended, adapter, execute_spec};
-use ordeal_harness_core::internal::RunResult;
 
 /// The settings that a scenario takes from the command line. It defines all others itself.
 const SCENARIO_SETTINGS: [&str; 3] = ["seed", "node_bin", "node_args"];

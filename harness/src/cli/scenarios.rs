@@ -4,23 +4,23 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ordeal_base::latch::Latch;
+use ordeal_base::rng::{Stream, derive};
 use ordeal_client::wire::ClusterId;
+use ordeal_harness_store::adapter::{OrdealOptions, OrdealSystem};
+use ordeal_harness_store::scenario::{Scenario, ScenarioContext, catalog, find, perform};
 use ordeal_history::Budget;
+use ordeal_output::exit::Cause;
+use ordeal_output::interrupt::Interrupt;
+use ordeal_output::progress::Screen;
+use ordeal_plan::seconds;
+use ordeal_report::text;
+use ordeal_results::artifacts::Summary;
 
 use super::catalog::line;
 use super::output::{json_lines, print};
 use super::{CommandResult, Failure, set_up_error, usage_error};
-use crate::artifacts::Summary;
-use crate::exit::Cause;
-use crate::latch::Latch;
-use crate::plan::seconds;
-use crate::report::text;
-use crate::rng::{Stream, derive};
 use crate::run::child::most_severe;
-use crate::run::interrupt::Interrupt;
-use crate::run::progress::Screen;
-use crate::scenario::{Scenario, ScenarioContext, catalog, find, perform};
-use crate::system::{OrdealOptions, OrdealSystem};
 
 /// The name that selects every scenario.
 const ALL: &str = "all";

@@ -5,10 +5,10 @@ use std::net::{Ipv4Addr, TcpListener};
 use anyhow::{Context, anyhow};
 use clap::Args;
 use ordeal_client::audience::Audience;
+use ordeal_output::progress::say;
 
 use super::output::print;
 use super::{CommandResult, StoreArgs, input_error, set_up_error};
-use crate::run::progress::say;
 
 const PORT: u16 = 7780;
 

@@ -4,10 +4,9 @@ use std::ffi::OsStr;
 
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use ordeal_harness_core::internal::registry;
-
-use crate::plan::{Options, WorkloadName};
 use ordeal_client::duration::parse as span;
+use ordeal_plan::{Options, WorkloadName};
+use ordeal_workload::registry;
 
 const FLAG: &str = "workload";
 const TIME_FLAG: &str = "time";

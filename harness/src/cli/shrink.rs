@@ -5,21 +5,25 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ordeal_harness_core::internal::{Requirement, RunResult, has_episodes, millis, printable, repeated};
+use ordeal_base::text::printable;
+use ordeal_base::units::millis;
 use ordeal_history::display::{counted, shell_word};
+use ordeal_lab::NetChoice;
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::{explain, say};
+use ordeal_plan::timing::repeated;
+use ordeal_plan::{Options, Schedule, has_episodes, seconds, timed_families};
+use ordeal_results::artifacts::require::Requirement;
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunState, Store, Summary};
+use ordeal_system::ExternalSystem;
 
 use super::output::print;
 use super::{CommandResult, StoreArgs, input_error, set_up_error, time};
-use crate::artifacts::{LATEST, Reproduction, RunDir, RunState, Store, Summary};
-use crate::exit::Cause;
-use crate::lab::NetChoice;
-use crate::plan::{Options, Schedule, seconds, timed_families};
 use crate::run::pool::Pool;
-use crate::run::progress::{explain, say};
 use crate::run::replay::{Replay, has, shown_ms, window_ms};
 use crate::shrink::conditions::{self, Candidate, UsualParameters};
 use crate::shrink::{Oracle, Rate, Shrunk, Trial, shrink};
-use crate::system::ExternalSystem;
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]
@@ -96,7 +100,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
             "run {} completed too few operations, and a shorter run would complete even fewer\n\
              hint: `{}` shows how often that happens",
             run.name(),
-            ordeal_harness_core::internal::repeat::command(run.path())
+            ordeal_report::repeat::command(run.path())
         )));
     }
     // A change of members or shards cannot simply be made again.

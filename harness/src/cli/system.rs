@@ -7,13 +7,14 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use ordeal_harness_core::internal::spec::FileAdapter;
-use ordeal_harness_core::internal::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary, printable};
+use ordeal_base::text::printable;
+use ordeal_lab::NetChoice;
+use ordeal_run::spec::FileAdapter;
+use ordeal_system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary};
 use serde_json::json;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, set_up_error};
-use crate::lab::NetChoice;
 use crate::run::preflight;
 use crate::run::replay::{Entry, enter};
 

@@ -6,14 +6,13 @@ use std::path::Path;
 
 use clap::{CommandFactory, Parser};
 use ordeal_history::Budget;
+use ordeal_output::exit::Cause;
+use ordeal_plan::{FaultKind, Options, Plan, Schedule};
+use ordeal_results::artifacts::{EventLog, RunDir, RunVerdict, Store, Summary};
+use ordeal_results::verdict::{RunFacts, conclude};
 
 use super::*;
-use crate::artifacts::{EventLog, RunDir, RunVerdict, Store, Summary};
-use crate::exit::Cause;
-use crate::lab::{Choice, LabKind};
-use crate::plan::{FaultKind, Options, Plan, Schedule};
 use crate::run::replay::Replay;
-use crate::verdict::{RunFacts, conclude};
 
 #[derive(Parser)]
 #[command(name = "ordeal")]
@@ -312,7 +311,7 @@ fn membership_faults_need_every_node_in_every_group() {
     assert!(error.contains("each group has nodes of its own\nhint: leave --replicas out"), "{error}");
 }
 
-fn resolved(args: &run::RunArgs) -> Result<ordeal_harness_core::internal::spec::TestSpec, Failure> {
+fn resolved(args: &run::RunArgs) -> Result<ordeal_run::spec::TestSpec, Failure> {
     run::resolve(args.request()?)
 }
 
@@ -399,7 +398,7 @@ fn two_violations_are_each_reported_once() {
     let facts = RunFacts { causes, ..RunFacts::default() };
     let summary = conclude(&run, facts, &Budget::default(), &|_| {}).unwrap().summary;
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
-    let text = crate::report::text::result(&summary);
+    let text = ordeal_report::text::result(&summary);
     for what in ["Stale read", "both lead"] {
         assert_eq!(text.matches(what).count(), 1, "{text}");
     }
@@ -429,7 +428,7 @@ fn the_uniform_strategy_has_the_documented_defaults() {
     assert_eq!((plan.settings.nodes, plan.settings.clients, plan.settings.time_ms), (5, 10, 30_000));
     // A test cannot enter namespaces or re-execute itself as the binary does, so packet and clock faults may
     // be unavailable here.
-    let capabilities = crate::run::capabilities(5, 1, crate::lab::NetChoice::Auto);
+    let capabilities = ordeal_run::capabilities(5, 1, ordeal_lab::NetChoice::Auto);
     let is_available =
         |kind: &FaultKind| !kind.is_of_groups() && capabilities.obstacle(*kind, true).is_none();
     let single_group_kinds = FaultKind::families().filter(is_available);

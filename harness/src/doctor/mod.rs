@@ -14,14 +14,14 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::statvfs;
-use ordeal_harness_core::internal::{StepKind, prove_stalls, this_program};
+use ordeal_lab::sandbox::command::this_program;
+use ordeal_lab::sandbox::probe::Trial;
+use ordeal_lab::sandbox::step_kind::StepKind;
+use ordeal_lab::stalls::prove_stalls;
+use ordeal_lab::{LabKind, NetChoice, choose, clocks};
+use ordeal_output::exit::Cause;
+use ordeal_system::{ExternalSystem, System};
 use serde::{Deserialize, Serialize};
-
-use crate::exit::Cause;
-use crate::lab::clocks;
-use crate::lab::sandbox::probe::Trial;
-use crate::lab::{LabKind, NetChoice, choose};
-use crate::system::{ExternalSystem, System};
 
 /// About ten times the size of a 30-second run with five nodes.
 const DISK_BYTES_MIN: u64 = 256 << 20;
@@ -334,7 +334,7 @@ fn stalls() -> anyhow::Result<String> {
 
 /// Checks that runs with this backend can mount simulated disks.
 fn fuse(net: LabKind) -> Check {
-    let Some(why) = crate::lab::disk::refused(net) else {
+    let Some(why) = ordeal_lab::disk::refused(net) else {
         return check(
             "fuse",
             State::Missing,

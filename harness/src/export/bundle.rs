@@ -5,14 +5,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use ordeal_harness_core::internal::{FILE_NAME, UPGRADE_FILE_NAME, mark_system, secrets};
+use ordeal_output::secrets;
+use ordeal_plan::Schedule;
+use ordeal_system::external::secrets::mark_system;
+use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME};
 use toml::{Table, Value};
 
 use super::files::{Files, file_name, normalize};
 use super::left_out;
 use super::paths::{self, Layout};
 use super::redact::Redactor;
-use crate::plan::Schedule;
 
 /// The directory of the system's files in an export.
 const DIR: &str = "system";

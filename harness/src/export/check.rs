@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::{env, fs};
 
-use crate::plan::Schedule;
 use anyhow::{Context, anyhow};
-use ordeal_harness_core::internal::copy_tree;
+use ordeal_lab::directory::copy_tree;
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::say;
+use ordeal_plan::Schedule;
 use tempfile::TempDir;
 
 use super::bundle::Bundle;
-use crate::exit::Cause;
 use crate::run::child;
-use crate::run::progress::say;
 
 /// Long enough for the clients and the generator to start.
 const RUN_TIME: &str = "1s";

@@ -5,8 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
-use ordeal_harness_core::internal::crash_test::{COMMANDS, Commands, IMAGE_PARTS};
-use ordeal_harness_core::internal::{copy_tree, secrets};
+use ordeal_crash::{COMMANDS, Commands, IMAGE_PARTS};
+use ordeal_lab::directory::copy_tree;
+use ordeal_output::secrets;
 use regex_lite::Regex;
 
 use super::bundle::{REPRODUCE, write_script};

@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::plan::Schedule;
 use anyhow::Context;
-use ordeal_harness_core::internal::crash_test::{COMMANDS, CRASH_TESTS, Needs, RECORDING_LOG, SETTINGS};
-use ordeal_harness_core::internal::{copy_tree, secrets};
+use ordeal_crash::{COMMANDS, CRASH_TESTS, Needs, RECORDING_LOG, SETTINGS};
+use ordeal_lab::directory::copy_tree;
+use ordeal_output::secrets;
+use ordeal_plan::Schedule;
 use regex_lite::Regex;
 use serde::Deserialize;
 

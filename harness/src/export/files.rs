@@ -9,10 +9,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::LazyLock;
 
+use ordeal_cluster::observe::is_glob_match;
+use ordeal_output::secrets;
 use regex_lite::Regex;
 
 use super::redact::is_system_path;
-use ordeal_harness_core::internal::{is_glob_match, secrets};
 
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 1_000;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use ordeal_harness_core::internal::secrets;
+use ordeal_output::secrets;
 
 use super::bundle::REPRODUCE;
 

@@ -1,6 +1,7 @@
 //! The sections that all bug reports have. Text from a test is redacted, and then escaped or put in a code block.
 
-use ordeal_harness_core::internal::escape::{head, markdown, markdown_block};
+use ordeal_base::text::head;
+use ordeal_output::escape::{markdown, markdown_block};
 
 use super::bundle::{Bundle, REPRODUCE};
 use super::check::SetUp;

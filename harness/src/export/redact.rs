@@ -8,8 +8,8 @@ use std::ffi::OsString;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use ordeal_harness_core::internal::escape::Escaped;
-use ordeal_harness_core::internal::secrets;
+use ordeal_output::escape::Escaped;
+use ordeal_output::secrets;
 
 /// A shorter value of a variable is probably a common word or a number.
 const VALUE_CHARS_MIN: usize = 12;

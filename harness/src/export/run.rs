@@ -4,19 +4,21 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use crate::artifacts::named_incident;
-use crate::plan::Schedule;
 use anyhow::Context;
-use ordeal_harness_core::internal::diagnosis::data_rows;
-use ordeal_harness_core::internal::{ProblemKind, RunResult, html_filtered, repeat};
+use ordeal_output::problem::ProblemKind;
+use ordeal_plan::Schedule;
+use ordeal_report::diagnosis::data_rows;
+use ordeal_report::page::html_filtered;
+use ordeal_report::repeat;
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_results::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, Summary, named_incident};
+use ordeal_results::verdict::reload;
 
 use super::bundle::{Bundle, REPRODUCE};
 use super::check::Trial;
 use super::redact::Redactor;
 use super::{Written, copy_lines, markdown};
-use crate::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, Summary};
 use crate::shrink::Rate;
-use crate::verdict::reload;
 
 /// The faults and elections that are listed, counted back from the failure.
 const INCIDENTS_MAX: usize = 40;

@@ -16,13 +16,13 @@ use ordeal_client::local::LocalCluster;
 use ordeal_client::tls::NodeTls;
 use ordeal_client::wire::NodeId;
 use ordeal_client::{ClientConfig, http};
-use ordeal_harness_core::internal::FILE_NAME;
-use ordeal_harness_store::internal::Certificates;
+use ordeal_harness_store::adapter::certificates::Certificates;
 use ordeal_history::display::counted;
+use ordeal_output::progress::say;
+use ordeal_system::external::FILE_NAME;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 use super::{control, dir_flag, forward, is_default_dir, ports, print, quote, socket_path, status};
-use crate::run::progress::say;
 
 /// Holds the last default address of the gateway, which the next start tries first.
 const HTTP_ADDRESS: &str = "http-address";

@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail};
 use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
+use ordeal_lab::Impairment;
 use serde::{Deserialize, Serialize};
 
 use super::{dir_flag, pids, socket_path};
-use crate::lab::Impairment;
 
 const LINE_BYTES_MAX: u64 = 1 << 20;
 /// Long enough for all nodes to stop and to start, one after another.

@@ -12,14 +12,14 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::{Client, ClientConfig};
-use ordeal_harness_core::internal::FILE_NAME;
+use ordeal_lab::is_inside;
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::say;
+use ordeal_system::external::FILE_NAME;
 
 use super::control::{self, Control, Request, Response};
 use super::manifest::ClusterManifest;
 use super::{access, dir_flag};
-use crate::exit::Cause;
-use crate::lab::is_inside;
-use crate::run::progress::say;
 
 /// The output of the detached process, in the cluster's directory.
 pub(super) const LOG: &str = "cluster.log";

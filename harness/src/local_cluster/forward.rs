@@ -10,21 +10,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use anyhow::Context;
 use ordeal_client::audience::{AdmitError, Audience};
 use ordeal_client::wire::NodeId;
+use ordeal_output::progress::say;
 
 use super::{access, socket_path};
-use crate::run::progress::say;
 
 /// The limit on concurrent connections, which cost three threads each. It is per node, so that a paused node
 /// does not block the others.

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ordeal_client::wire::NodeId;
+use ordeal_lab::{Impairment, Impairments, Keep, Lab, LabKind, Link};
+use ordeal_system::{ExternalSystem, System};
 
 use super::{forward, ports};
-use crate::lab::{Impairment, Impairments, Keep, Lab, LabKind, Link};
-use crate::system::{ExternalSystem, System};
 
 /// Loopback addresses of the forwarded ports by node: the outer process writes them, the inner reads them.
 pub(super) const FORWARDED: &str = "forwarded.json";

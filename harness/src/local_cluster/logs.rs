@@ -11,11 +11,12 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::{FILE_NAME, NodeNames};
 use ordeal_history::display::printable;
+use ordeal_plan::node_names::NodeNames;
+use ordeal_system::external::FILE_NAME;
+use ordeal_system::{ExternalSystem, System};
 
 use super::{ClusterDir, control, detach, split};
-use crate::system::{ExternalSystem, System};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

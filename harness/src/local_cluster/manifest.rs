@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
+use ordeal_base::rng::fresh_cluster_id;
 use ordeal_client::wire::{ClusterId, MEMBERS_MAX, NodeId};
+use ordeal_output::progress::say;
+use ordeal_plan::Options;
 use serde::{Deserialize, Serialize};
 
 use super::{UpArgs, WRITABLE};
-use crate::plan::Options;
-use crate::rng::fresh_cluster_id;
-use crate::run::progress::say;
 
 /// The largest cluster. Its controller's group has room for one more, so that it can replace a node.
 pub(super) const NODES_MAX: u32 = 16;

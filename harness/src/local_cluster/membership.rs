@@ -6,14 +6,14 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use anyhow::Context;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_store::internal::Certificates;
+use ordeal_cluster::{Action, Cluster, NodeState};
+use ordeal_harness_store::adapter::certificates::Certificates;
+use ordeal_output::progress::explain;
+use ordeal_plan::Victims;
 
 use super::control::{NodeChange, Response};
 use super::manifest::ClusterManifest;
 use super::{TLS, access};
-use crate::cluster::{Action, Cluster, NodeState};
-use crate::plan::Victims;
-use crate::run::progress::explain;
 
 /// A cluster that several threads use, and whose nodes only [`Membership`] changes.
 pub(super) struct SharedCluster(RwLock<Cluster>);

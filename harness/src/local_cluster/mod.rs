@@ -34,15 +34,14 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
+use ordeal_lab::Impairment;
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::say;
+use ordeal_plan::Role;
+use ordeal_system::external::FILE_NAME;
 
-use ordeal_harness_core::internal::FILE_NAME;
-
-use crate::exit::Cause;
-use crate::lab::Impairment;
-use crate::plan::Role;
-use crate::run::progress::say;
-use control::{Request, Response};
-pub use up::UpArgs;
+use self::control::{Request, Response};
+pub use self::up::UpArgs;
 
 /// The directory of the certificates. A cluster that has it always uses TLS.
 const TLS: &str = "tls";

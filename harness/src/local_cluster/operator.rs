@@ -6,19 +6,21 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use ordeal_base::rng::fresh_seed;
+use ordeal_base::units::millis;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::{FaultLog, InvalidWords, ManualFaults, millis};
+use ordeal_cluster::{Cluster, NodeState};
+use ordeal_lab::disk::Disks;
+use ordeal_lab::{Impairment, Link, all_links};
+use ordeal_output::progress::{explain, say};
+use ordeal_results::artifacts::EventLog;
+use ordeal_results::artifacts::fault_log::FaultLog;
+use ordeal_run::nemesis::manual::{InvalidWords, ManualFaults};
 use regex_lite::Regex;
 
 use super::control::{NodeChange, NodeStatus, Request, Response};
 use super::schedule::ScheduleFile;
 use super::{dir_flag, ports, quarantine, split};
-use crate::artifacts::EventLog;
-use crate::cluster::{Cluster, NodeState};
-use crate::lab::disk::Disks;
-use crate::lab::{Impairment, Link, all_links};
-use crate::rng::fresh_seed;
-use crate::run::progress::{explain, say};
 
 /// The injector's log, which exists while the cluster runs.
 const EVENTS: &str = "events.jsonl";
@@ -192,7 +194,7 @@ impl Operator<'_> {
         let (views, roles) = (cluster.views(), cluster.system().capabilities().roles);
         let published = ports::read(dir);
         let line = |(node, address): (NodeId, String)| {
-            let leads = |view: &crate::system::NodeView| {
+            let leads = |view: &ordeal_system::NodeView| {
                 view.groups.iter().filter(|group| group.leads).map(|group| group.group).collect()
             };
             let (state, pid) = match cluster.state(node) {

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use nix::sys::socket::{getsockopt, sockopt};
-use ordeal_harness_core::internal::status_field;
+use ordeal_lab::procfs::status_field;
 
 /// Maps the pids in the namespace of the peer of `stream` to ours. Empty if that namespace cannot be
 /// identified.

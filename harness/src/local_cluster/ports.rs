@@ -7,12 +7,12 @@ use std::path::Path;
 use anyhow::Context;
 use ordeal_client::audience::Audience;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::NodeNames;
+use ordeal_output::progress::say;
+use ordeal_plan::node_names::NodeNames;
+use ordeal_system::{ExternalSystem, System};
 use serde::{Deserialize, Serialize};
 
 use super::forward;
-use crate::run::progress::say;
-use crate::system::{ExternalSystem, System};
 
 /// The outer process writes it at each start, and the inner one reads it.
 const FILE: &str = "published.json";

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::NodeId;
+use ordeal_cluster::Cluster;
+use ordeal_output::progress::say;
 
 use super::control::NodeStatus;
 use super::dir_flag;
-use crate::cluster::Cluster;
-use crate::run::progress::say;
 
 /// The state of such a node in a status.
 pub(super) const STATE: &str = "quarantined";

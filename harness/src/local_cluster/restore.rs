@@ -8,12 +8,12 @@ use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, value_parser};
+use ordeal_base::rng::fresh_cluster_id;
 use ordeal_client::wire::backup::{Reader, Source};
 use ordeal_client::wire::{ClusterId, NodeId};
 use ordeal_history::display::counted;
 
 use super::manifest::NODES_MAX;
-use crate::rng::fresh_cluster_id;
 
 /// Arguments of `ordeal cluster restore`.
 #[derive(Debug, Args)]

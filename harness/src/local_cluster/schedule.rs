@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::{CALM_MS, FILE_NAME, NodeNames};
+use ordeal_plan::node_names::NodeNames;
+use ordeal_plan::{Entry, Options, Schedule};
+use ordeal_run::nemesis::manual::CALM_MS;
+use ordeal_system::external::FILE_NAME;
+use ordeal_system::{ExternalSystem, System};
 
 use super::control::{self, Request};
 use super::dir_flag;
-use crate::plan::{Entry, Options, Schedule};
-use crate::system::{ExternalSystem, System};
 
 const FILE: &str = "faults.schedule";
 

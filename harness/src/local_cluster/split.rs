@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, bail};
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::NodeNames;
-
-use crate::lab::Link;
+use ordeal_lab::Link;
+use ordeal_plan::node_names::NodeNames;
 
 /// Returns the links that `text` cuts. Nodes that it does not name keep their links.
 ///

@@ -7,9 +7,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use ordeal_output::progress::say;
 
 use super::manifest::ClusterManifest;
-use crate::run::progress::say;
 
 /// Exists while the disks are in memory, and holds the manifest with which they were loaded.
 const UNSAVED: &str = "unsaved";

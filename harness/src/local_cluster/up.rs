@@ -11,10 +11,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::sys::signal::Signal;
+use ordeal_base::units::nanos;
 use ordeal_client::audience::Audience;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::{FILE_NAME, NodeNames, has_signal, nanos};
-use ordeal_harness_store::internal::Certificates;
+use ordeal_cluster::{Cluster, ClusterConfig, NodeState};
+use ordeal_harness_store::adapter::certificates::Certificates;
+use ordeal_harness_store::adapter::{OrdealOptions, OrdealSystem};
+use ordeal_lab::disk::Disks;
+use ordeal_lab::procfs::has_signal;
+use ordeal_lab::{Lab, LabKind, NetChoice, ProxyLab, choose, disk, is_inside, reexec_inside};
+use ordeal_output::progress::say;
+use ordeal_plan::node_names::NodeNames;
+use ordeal_system::external::FILE_NAME;
+use ordeal_system::{ExternalSystem, System};
 
 use super::access::{self, HttpArgs};
 use super::control::{Control, Response};
@@ -24,11 +33,6 @@ use super::membership::{Membership, SharedCluster};
 use super::operator::{Message, Resize, Running};
 use super::schedule::ScheduleFile;
 use super::{TLS, WRITABLE, detach, dir_flag, exec, forward, ports, quarantine, unsaved};
-use crate::cluster::{Cluster, ClusterConfig, NodeState};
-use crate::lab::disk::{self, Disks};
-use crate::lab::{Lab, LabKind, NetChoice, ProxyLab, choose, is_inside, reexec_inside};
-use crate::run::progress::say;
-use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
 /// Includes the replay of a node's log.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -149,7 +153,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     say(&format!("network backend: {}: {}", choice.kind, choice.why));
     let lab: Arc<dyn Lab> = match choice.kind {
         LabKind::Kernel => {
-            let inner = crate::lab::open(choice.kind, &networked)?;
+            let inner = ordeal_lab::open(choice.kind, &networked)?;
             Arc::new(Forwarded::new(inner, &args.dir, external.as_ref())?)
         }
         LabKind::Proxy => Arc::new(ProxyLab::for_clients(&networked, audience)?),

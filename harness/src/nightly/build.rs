@@ -3,12 +3,13 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use ordeal_harness_core::internal::{hash_files, one_line};
+use ordeal_base::text::one_line;
+use ordeal_lab::sandbox::exec::SELF;
+use ordeal_system::ExternalSystem;
+use ordeal_system::build::hash_files;
 use serde::{Deserialize, Serialize};
 
 use super::config::Settings;
-use crate::lab::sandbox::exec::SELF;
-use crate::system::ExternalSystem;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Build {

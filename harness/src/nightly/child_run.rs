@@ -5,13 +5,19 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
-use ordeal_harness_core::internal::crash_test::{self, StoredTest};
-use ordeal_harness_core::internal::histories::phase_ns;
-use ordeal_harness_core::internal::{Problem, ProblemKind, RunResult, millis, panic_site};
+use ordeal_base::units::millis;
+use ordeal_crash as crash_test;
+use ordeal_crash::StoredTest;
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::signature::panic_site;
+use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_results::artifacts::{
+    Coverage, Event, RealTimeReplay, Recurrence, SpeedRecord, Store, Weakness, spans,
+};
+use ordeal_results::verdict::histories::phase_ns;
 
 use super::record::{Counts, ProfileStats, is_inconclusive};
-use crate::artifacts::{Coverage, Event, RealTimeReplay, Recurrence, SpeedRecord, Store, Weakness, spans};
-use crate::exit::Cause;
 use crate::run::child::{error_line, read_stderr, read_summary};
 
 const NS_PER_MS: u64 = 1_000_000;

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::str::FromStr;
 
 use anyhow::{Context, bail, ensure};
-use ordeal_harness_core::internal::millis;
-use ordeal_harness_core::internal::secrets;
+use ordeal_base::units::millis;
+use ordeal_harness_store::scenario;
+use ordeal_lab::clocks::Speed;
+use ordeal_output::secrets;
 use serde::{Deserialize, Serialize};
 
 use super::shard::Shard;
-use crate::lab::clocks::Speed;
-use crate::scenario;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const TIME_MS_MAX: u64 = 30 * 24 * 3_600_000;
@@ -170,7 +170,7 @@ impl Config {
         let config: Config = toml::from_str(&text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = before.filter(|byte| *byte == b'\n').count() + 1;
-            anyhow::anyhow!("line {line}: {}", ordeal_harness_core::internal::one_line(error.message()))
+            anyhow::anyhow!("line {line}: {}", ordeal_base::text::one_line(error.message()))
         })?;
         let mut names = BTreeSet::new();
         for profile in &config.profiles {

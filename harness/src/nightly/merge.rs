@@ -7,13 +7,13 @@
 use std::path::Path;
 
 use anyhow::ensure;
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::say;
 
 use super::nights;
 use super::record::Record;
 use super::report::{NightProblem, Report, date, exit_of_night};
 use super::store::{Store, failed_start, read_records};
-use crate::exit::Cause;
-use crate::run::progress::say;
 
 /// A results directory that a merge reads.
 pub(crate) struct Source<'a> {

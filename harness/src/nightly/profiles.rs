@@ -2,7 +2,8 @@
 //!
 //! Most runs belong to the profile `default`, which draws its conditions. The others are different kinds of test.
 
-use ordeal_harness_core::internal::{SystemSummary, registry};
+use ordeal_system::external::SystemSummary;
+use ordeal_workload::registry;
 
 use super::config::{Config, Profile, flag_name};
 

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use ordeal_harness_core::internal::escape::head;
-use ordeal_harness_core::internal::{LOST, Problem};
+use ordeal_base::text::head;
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::Problem;
+use ordeal_output::problem::signature::LOST;
+use ordeal_results::artifacts::{FaultTable, RealTimeReplay};
 use serde::{Deserialize, Serialize};
 
 use super::build::Build;
 use super::config::{Settings, crash_test_args};
 use super::usage::Usage;
-use crate::artifacts::{FaultTable, RealTimeReplay};
-use crate::exit::Cause;
 
 pub(super) const VERSION: u32 = 1;
 /// Failing runs that are kept for each group.
@@ -186,7 +187,7 @@ impl Record {
         let now = jiff::Timestamp::now();
         Record {
             version: VERSION,
-            id: format!("{}-{:06}", now.strftime("%Y%m%dT%H%M%S"), crate::rng::fresh_seed()),
+            id: format!("{}-{:06}", now.strftime("%Y%m%dT%H%M%S"), ordeal_base::rng::fresh_seed()),
             previous: previous.map(|record| record.id.clone()),
             // Records are ordered by this time, even if the clock was set back.
             started_ms: now.as_millisecond().max(previous.map_or(0, |record| record.started_ms + 1)),

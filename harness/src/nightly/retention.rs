@@ -4,14 +4,13 @@
 //! so anything that a user adds survives. Symbolic links are never followed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use ordeal_harness_core::internal::crash_test::StoredTest;
-use ordeal_harness_core::internal::repeat;
-use ordeal_harness_core::internal::secrets;
+use ordeal_crash::StoredTest;
+use ordeal_output::secrets;
+use ordeal_report::repeat;
 
 use super::nights;
 use super::record::{EXAMPLES_MAX, Record, by_signature};

@@ -9,7 +9,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ordeal_harness_core::internal::episodes::can_come_first;
+use ordeal_base::rng::{Stream, generator};
+use ordeal_harness_store::scenario::{Scenario, catalog};
+use ordeal_plan::Options;
+use ordeal_run::episodes::can_come_first;
 use rand::RngExt;
 use rand::seq::{IteratorRandom, SliceRandom};
 
@@ -17,9 +20,6 @@ use super::child_run::scenario_situation;
 use super::config::{Profile, Settings, Time};
 use super::profiles::{DEFAULT, STALLS, VARY_ALL};
 use super::record::{ProfileStats, Recipe, Record};
-use crate::plan::Options;
-use crate::rng::{Stream, generator};
-use crate::scenario::{Scenario, catalog};
 
 const SHORTENED_MS_MIN: u64 = 8_000;
 /// The most fault kinds that a run gets for `--first`.

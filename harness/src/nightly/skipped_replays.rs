@@ -3,7 +3,7 @@
 //! The night lists them in [`SKIP_REPLAY_VARIABLE`](crate::run::child::SKIP_REPLAY_VARIABLE), one rule per line, and
 //! its runs read that list.
 
-use ordeal_harness_core::internal::{Problem, ProblemKind};
+use ordeal_output::problem::{Problem, ProblemKind};
 
 use super::config::is_known_as;
 use super::record::{Record, group_id};
@@ -38,8 +38,9 @@ pub(crate) fn contains(list: &str, problems: &[Problem]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use ordeal_results::artifacts::RealTimeReplay;
+
     use super::*;
-    use crate::artifacts::RealTimeReplay;
     use crate::nightly::config::KnownFailure;
     use crate::nightly::record::Group;
 

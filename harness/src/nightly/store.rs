@@ -19,14 +19,15 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use ordeal_harness_core::internal::Memories;
-use ordeal_harness_core::internal::crash_test::StoredTest;
-use ordeal_harness_core::internal::secrets;
+use ordeal_cluster::observe::memory::Memories;
+use ordeal_crash::StoredTest;
+use ordeal_output::secrets;
+use ordeal_results::artifacts;
+use ordeal_results::artifacts::StoreError;
 
 use super::config::is_plain_name;
 use super::record::{Record, VERSION};
 use super::{nights, retention};
-use crate::artifacts::{self, StoreError};
 
 const LOCK: &str = "nightly.lock";
 const NIGHTS: &str = "nights";

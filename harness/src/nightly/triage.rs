@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
+use ordeal_base::units::millis;
+use ordeal_output::secrets;
+use ordeal_plan::Schedule;
+use ordeal_run::spec::Checks;
+
 use super::config::{Settings, flag_name};
 use super::record::{Group, Recipe, Record, Triage, by_signature, is_bug, is_inconclusive};
 use super::trend::{LUCK_MAX, Trend};
-use crate::plan::Schedule;
-use ordeal_harness_core::internal::millis;
-use ordeal_harness_core::internal::secrets;
-use ordeal_harness_core::internal::spec::Checks;
 
 /// Flags that can be repeated.
 const LISTS: [&str; 2] = ["--node-arg", "--set"];

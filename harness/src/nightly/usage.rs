@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use ordeal_harness_core::internal::millis;
+use ordeal_base::units::millis;
 use serde::{Deserialize, Serialize};
 
 /// Audits may take a tenth of the jobs' time, which is the share that each run gives them.

@@ -11,11 +11,12 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
-use ordeal_harness_core::internal::{LOG_BYTES_MAX, one_line, this_program};
-
-use crate::artifacts::{Summary, tail};
-use crate::exit::Cause;
-use crate::lab::sandbox::exec::SELF;
+use ordeal_base::text::one_line;
+use ordeal_lab::sandbox::command::this_program;
+use ordeal_lab::sandbox::exec::SELF;
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::LOG_BYTES_MAX;
+use ordeal_results::artifacts::{Summary, tail};
 
 const STDOUT: &str = "stdout.txt";
 pub(crate) const STDERR: &str = "stderr.txt";
@@ -70,7 +71,7 @@ pub(crate) fn command(subcommand: &str) -> Command {
     let mut command = this_program();
     command.args(["lab-exec", "--die-with-parent", &std::process::id().to_string(), "--", SELF, subcommand]);
     // All runs of one command test the same images.
-    command.stdin(Stdio::null()).env(ordeal_harness_core::internal::PULL_VARIABLE, "missing");
+    command.stdin(Stdio::null()).env(ordeal_lab::image::PULL_VARIABLE, "missing");
     command.env(SKIP_REPLAY_VARIABLE, ALL_FAILURES);
     command
 }

@@ -9,20 +9,18 @@ pub(crate) mod pool;
 pub(crate) mod preflight;
 pub mod replay;
 
-pub use ordeal_harness_core::run::*;
-
 use std::sync::Arc;
 
-use ordeal_harness_core::internal::Failure;
-use ordeal_harness_core::internal::maelstrom::Parameters;
-use ordeal_harness_core::internal::spec::{Adapter, FileAdapter, MaelstromAdapter, TestSpec};
-use ordeal_harness_store::internal::StoreAdapter;
+use ordeal_harness_store::adapter::spec::StoreAdapter;
+use ordeal_output::exit::Cause;
+use ordeal_output::failure::Failure;
+use ordeal_output::progress::Screen;
+use ordeal_plan::Options;
+use ordeal_plan::maelstrom::Parameters;
+use ordeal_results::artifacts::Summary;
+use ordeal_run::spec::{Adapter, FileAdapter, MaelstromAdapter, TestSpec};
 
-use crate::artifacts::Summary;
-use crate::exit::Cause;
-use crate::plan::Options;
-use progress::Screen;
-use replay::Entry;
+use self::replay::Entry;
 
 /// How a run ended.
 #[derive(Debug)]

@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
+use ordeal_lab::NetChoice;
+use ordeal_output::secrets;
+use ordeal_plan::Schedule;
+use ordeal_results::artifacts::Summary;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::child::{self, Process, error_line, read_stderr, read_summary};
 use super::replay::Replay;
-use crate::artifacts::Summary;
-use crate::lab::NetChoice;
-use crate::plan::Schedule;
-use ordeal_harness_core::internal::secrets;
 
 const TICK: Duration = Duration::from_millis(20);
 /// How long the idle time of the cores is measured.

@@ -5,22 +5,26 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::plan::Options;
 use anyhow::{Context, bail, ensure};
+use ordeal_base::text::one_line;
+use ordeal_base::units::nanos;
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_harness_core::internal::spec::FileAdapter;
-use ordeal_harness_core::internal::{
-    PROBE_KEY, error_excerpt, nanos, one_line, probe_write, registry, trial, try_commands, try_jobs,
-};
+use ordeal_cluster::{Cluster, ClusterConfig};
 use ordeal_history::display::counted;
 use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, Outcome};
-
-use crate::cluster::{Cluster, ClusterConfig};
-use crate::lab::disk::Disks;
-use crate::lab::{self, LabKind};
-use crate::plan::Settings;
-use crate::system::{ClientSetup, Contact, System, SystemClient};
+use ordeal_lab as lab;
+use ordeal_lab::LabKind;
+use ordeal_lab::disk::Disks;
+use ordeal_plan::{Options, Settings};
+use ordeal_report::errors::error_excerpt;
+use ordeal_run::commands::try_commands;
+use ordeal_run::jobs::try_jobs;
+use ordeal_run::spec::FileAdapter;
+use ordeal_system::op::probe::{PROBE_KEY, probe_write};
+use ordeal_system::{ClientSetup, Contact, System, SystemClient};
+use ordeal_workload::load::trial;
+use ordeal_workload::registry;
 
 /// How long an operation, or the election of a leader, may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,17 +1,18 @@
 //! Runs a stored schedule again and decides whether it failed in the same way.
 
 use anyhow::bail;
-use ordeal_harness_core::internal::histories::phase_ns;
-use ordeal_harness_core::internal::spec::Checks;
-use ordeal_harness_core::internal::{
-    FILE_NAME, Requirement, RunResult, UPGRADE_FILE_NAME, has_episodes, host,
-};
-
-use crate::artifacts::{Diagnosis, Event, FaultCount, RunDir, RunState, Stall, Store, Summary};
-use crate::exit::Cause;
-use crate::lab::clocks::Speed;
-use crate::lab::{self, Choice, LabKind, NetChoice};
-use crate::plan::{FaultKind, Options, Schedule, WorkloadName, timed_families};
+use ordeal_lab as lab;
+use ordeal_lab::clocks::Speed;
+use ordeal_lab::sandbox::host;
+use ordeal_lab::{Choice, LabKind, NetChoice};
+use ordeal_output::exit::Cause;
+use ordeal_plan::{FaultKind, Options, Schedule, WorkloadName, has_episodes, timed_families};
+use ordeal_results::artifacts::require::Requirement;
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_results::artifacts::{Diagnosis, Event, FaultCount, RunDir, RunState, Stall, Store, Summary};
+use ordeal_results::verdict::histories::phase_ns;
+use ordeal_run::spec::Checks;
+use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME};
 
 /// The process in which a command executes its runs.
 pub enum Entry {
@@ -137,8 +138,7 @@ impl Replay {
 
     /// Describes the failure that a replay must show.
     pub(crate) fn failure(&self) -> String {
-        let kind =
-            self.kind.as_ref().map(|kind| format!(" ({})", ordeal_harness_core::internal::printable(kind)));
+        let kind = self.kind.as_ref().map(|kind| format!(" ({})", ordeal_base::text::printable(kind)));
         format!("exit code {}{}", self.code, kind.unwrap_or_default())
     }
 

@@ -10,19 +10,19 @@ use std::time::SystemTime;
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use ordeal_harness_core::internal::crash_test::{CRASH_TESTS, StoredTest};
-use ordeal_harness_core::internal::{Lock, concurrently};
+use ordeal_base::threads::{Lock, concurrently};
+use ordeal_crash::{CRASH_TESTS, StoredTest};
 use ordeal_history::formats::jepsen_verdict;
+use ordeal_output::exit::Cause;
+use ordeal_plan::WorkloadName;
+use ordeal_results::artifacts::{RunState, Store};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::files::Root;
-use crate::artifacts::{RunState, Store};
-use crate::exit::Cause;
 use crate::nightly::record::is_inconclusive;
 use crate::nightly::report::Report;
 use crate::nightly::store;
-use crate::plan::WorkloadName;
 
 /// Limits of the search, in case the directory is a whole home.
 const DEPTH_MAX: usize = 5;

@@ -15,8 +15,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{MsgFlags, recv};
+use ordeal_base::threads::Lock;
 use ordeal_client::audience::{Audience, REFUSAL};
-use ordeal_harness_core::internal::Lock;
 use percent_encoding::percent_decode_str;
 
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -216,7 +216,7 @@ impl Error {
 
     /// For a result that is damaged or too large.
     pub fn unreadable(error: impl Into<anyhow::Error>) -> Error {
-        Error::new(422, crate::run::progress::explain(&error.into()))
+        Error::new(422, ordeal_output::progress::explain(&error.into()))
     }
 
     fn plain(self) -> Response {

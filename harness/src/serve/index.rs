@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use ordeal_harness_core::internal::escape::{Escaped, head};
+use ordeal_base::text::head;
 use ordeal_history::display::counted;
+use ordeal_output::escape::Escaped;
 
 use super::catalog::{Class, Entry, Kind};
 use super::files::{Root, encode};

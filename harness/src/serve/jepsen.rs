@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Instant, SystemTime};
 
-use ordeal_harness_core::internal::escape::Escaped;
-use ordeal_harness_core::internal::{Lock, file_page, unchecked_page};
+use ordeal_base::threads::Lock;
 use ordeal_history::Budget;
 use ordeal_history::check::Pipeline;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::formats::{Input, jepsen_verdict};
+use ordeal_output::escape::Escaped;
+use ordeal_report::page::{file_page, unchecked_page};
 
 use super::Server;
 use super::drawing::{Demand, QUICK_TIME};

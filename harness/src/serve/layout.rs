@@ -3,8 +3,8 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use ordeal_harness_core::internal::STYLE as COMMON_STYLE;
-use ordeal_harness_core::internal::escape::Escaped;
+use ordeal_output::escape::Escaped;
+use ordeal_report::page::STYLE as COMMON_STYLE;
 
 use super::catalog::Kind;
 use super::files::Root;

@@ -28,11 +28,11 @@ use std::path::PathBuf;
 
 use ordeal_client::audience::Audience;
 
-use catalog::Catalog;
-use drawing::{Drawing, QUICK_TIME};
-use files::Root;
-use http::{Request, Response};
-use jepsen::SlowPages;
+use self::catalog::Catalog;
+use self::drawing::{Drawing, QUICK_TIME};
+use self::files::Root;
+use self::http::{Request, Response};
+use self::jepsen::SlowPages;
 
 struct Server {
     root: Root,

@@ -5,20 +5,21 @@ use std::fs;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use ordeal_harness_core::internal::crash_test::StoredTest;
-use ordeal_harness_core::internal::{Comparison, PAGE_VERSION, live};
+use ordeal_crash::StoredTest;
 use ordeal_history::formats::Input;
+use ordeal_report::compare::Comparison;
+use ordeal_report::page::PAGE_VERSION;
+use ordeal_report::{html, live};
+use ordeal_results::artifacts::{RunDir, RunState, Store};
+use ordeal_results::verdict::reload;
 use percent_encoding::percent_decode;
 
 use super::catalog::Kind;
 use super::drawing::Demand;
 use super::http::{Body, Error, Request, Response, Trust};
 use super::{Server, jepsen, layout};
-use crate::artifacts::{RunDir, RunState, Store};
 use crate::nightly::report::Report;
 use crate::nightly::store::{PAGES, read_records};
-use crate::report::html;
-use crate::verdict::reload;
 
 /// The size of the largest page that is read from the directory.
 const STORED_BYTES_MAX: u64 = 256 << 20;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ordeal_plan::{Schedule, Variation};
+
 use super::Rate;
-use crate::plan::{Schedule, Variation};
 
 /// The replays of each candidate.
 pub(crate) const REPLAYS: u32 = 4;

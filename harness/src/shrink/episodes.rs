@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use ordeal_harness_core::internal::round_ms;
+use ordeal_plan::timing::round_ms;
+use ordeal_plan::{Entry, Schedule, TIME_MS_MIN};
 
 use super::steps::close_gaps;
 use super::{FIRST_REPLAYS_MAX, Rate, Search};
-use crate::plan::{Entry, Schedule, TIME_MS_MIN};
 
 /// The time for which a candidate is repeated, unless the original run was shorter.
 const TIME_MS_MAX: u64 = 24_000;
@@ -242,12 +242,11 @@ fn unique(scripts: impl Iterator<Item = Schedule>) -> Vec<Schedule> {
 
 #[cfg(test)]
 mod tests {
+    use ordeal_base::rng::{Stream, generator};
     use rand::RngExt;
     use rand_pcg::Pcg64Mcg;
 
     use super::*;
-
-    use crate::rng::{Stream, generator};
     use crate::shrink::{Oracle, Trial, shrink};
 
     /// Each time that the episode `last` ends after the episode `first` has run, the run fails with some probability.
@@ -263,9 +262,8 @@ mod tests {
             let time_ms = u64::try_from(schedule.options.time?.as_millis()).unwrap();
             self.left_ms = self.left_ms.checked_sub(time_ms + OVERHEAD_MS)?;
             let mut is_armed = false;
-            let failed = ordeal_harness_core::internal::repeated(&schedule.entries, time_ms)
-                .into_iter()
-                .find(|planned| {
+            let failed =
+                ordeal_plan::timing::repeated(&schedule.entries, time_ms).into_iter().find(|planned| {
                     let Some(seed) = planned.episode().map(|episode| episode.seed) else { return false };
                     is_armed |= seed == self.first;
                     is_armed && seed == self.last && self.rng.random_bool(0.25)

@@ -12,13 +12,11 @@ mod steps;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ordeal_harness_core::internal::has_episodes;
+use ordeal_plan::{Entry, Options, Schedule, has_episodes, timed_families};
 
-use crate::plan::{Entry, Options, Schedule, timed_families};
-
-pub(crate) use episodes::suspected_schedules;
-pub(crate) use odds::percent;
-pub use odds::{Odds, Rate};
+pub(crate) use self::episodes::suspected_schedules;
+pub(crate) use self::odds::percent;
+pub use self::odds::{Odds, Rate};
 
 /// The replays that estimate the failure rate of the original schedule.
 const FIRST_REPLAYS: u32 = 5;

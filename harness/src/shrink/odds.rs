@@ -111,10 +111,10 @@ impl Odds {
 
 #[cfg(test)]
 mod tests {
+    use ordeal_base::rng::{Stream, generator};
     use rand::RngExt;
 
     use super::*;
-    use crate::rng::{Stream, generator};
 
     #[test]
     fn intervals_match_reference_values() {

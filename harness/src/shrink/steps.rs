@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use ordeal_harness_core::internal::{has_episodes, millis, round_ms};
+use ordeal_base::units::millis;
+use ordeal_plan::timing::round_ms;
+use ordeal_plan::{CLIENTS_PER_KEY_MAX, Options, Schedule, TIME_MS_MIN, has_episodes};
 
 use super::Search;
-use crate::plan::{CLIENTS_PER_KEY_MAX, Options, Schedule, TIME_MS_MIN};
 
 /// The time kept after the latest observed failure, because other replays may fail a little later.
 const MARGIN_MS: u64 = 1_000;

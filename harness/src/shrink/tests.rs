@@ -1,11 +1,11 @@
 //! Tests that shrinking finds the necessary faults, using noisy oracles with known answers.
 
+use ordeal_base::rng::{Stream, generator};
+use ordeal_plan::{FaultKind, draw};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::*;
-use crate::plan::{FaultKind, draw};
-use crate::rng::{Stream, generator};
 
 /// Fails at the rate `high_rate` if the `needed` faults and enough clients are present, and otherwise `low_rate`.
 struct Noisy {

@@ -15,17 +15,17 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use clap::{CommandFactory, FromArgMatches, Parser};
-use ordeal_harness_core::internal::host::Request;
-use ordeal_harness_core::internal::{episodes, registry};
+use ordeal_lab::sandbox::host::Request;
+use ordeal_output::exit::{Cause, explain};
+use ordeal_results::artifacts::Summary;
+use ordeal_run::episodes;
+use ordeal_workload::registry;
 
-use crate::artifacts::Summary;
+use self::result::Finished;
+pub use self::result::{Outcome, TestResult};
+pub use self::settings::BuiltinWorkload;
 use crate::cli::HarnessCommand;
-use crate::exit::{Cause, explain};
 use crate::{Nemesis, Workload};
-use result::Finished;
-
-pub use result::{Outcome, TestResult};
-pub use settings::BuiltinWorkload;
 
 thread_local! {
     /// The results of this test's calls of [`Test::execute`] and [`Test::run`] so far.

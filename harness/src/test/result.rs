@@ -3,11 +3,10 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use ordeal_output::exit::Cause;
+use ordeal_report::text;
+use ordeal_results::artifacts::{Summary, Weakness};
 use serde::{Deserialize, Serialize};
-
-use crate::artifacts::{Summary, Weakness};
-use crate::exit::Cause;
-use crate::report::text;
 
 /// How a test ended. If several apply, it is the most serious one (docs/verdicts.md).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use ordeal_history::check::isolation::ConsistencyModel;
+use ordeal_lab::NetChoice;
+use ordeal_lab::disk::DiskModel;
+use ordeal_plan::{FaultKind, ReadLevel, Strategy};
+use ordeal_results::artifacts::Requirement;
 
 use super::Test;
-use crate::artifacts::Requirement;
-use crate::lab::NetChoice;
-use crate::lab::disk::DiskModel;
-use crate::plan::{FaultKind, ReadLevel, Strategy};
 
 /// A workload that comes with Ordeal (docs/workloads.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -8,11 +8,11 @@ use std::process::{Command, ExitCode};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use ordeal_base::latch::Latch;
 use ordeal_client::wire::NodeId;
-use ordeal_harness::latch::Latch;
-use ordeal_harness::system::{ClientSetup, GroupView, NodeView, Place, System, SystemClient};
 use ordeal_history::models::{SequentialSpec, Store, Txn, TxnOp};
 use ordeal_history::{Answer, Call, Claim, KeyTxn, Outcome, Value, Version};
+use ordeal_system::{ClientSetup, GroupView, NodeView, Place, System, SystemClient};
 
 /// The request that a node answers with its id.
 const IDENTITY_KEY: &[u8] = b"who";

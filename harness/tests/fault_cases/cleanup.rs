@@ -6,7 +6,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ordeal_harness::lab::{self, KernelLab, LabKind, NetChoice};
+use ordeal_lab as lab;
+use ordeal_lab::{KernelLab, LabKind, NetChoice};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;

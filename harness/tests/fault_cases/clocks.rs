@@ -10,10 +10,10 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 use object::{Object, ObjectSection};
 use ordeal_client::wire::NodeId;
-use ordeal_harness::cluster::{Action, Cluster, ClusterConfig};
-use ordeal_harness::lab::clocks::{self, ClockFault, Page};
-use ordeal_harness::lab::disk::Disks;
-use ordeal_harness::lab::{LabKind, ProxyLab};
+use ordeal_cluster::{Action, Cluster, ClusterConfig};
+use ordeal_lab::clocks::{ClockFault, Page};
+use ordeal_lab::disk::Disks;
+use ordeal_lab::{LabKind, ProxyLab, clocks};
 use test_support::Need;
 
 use super::{clock, cluster, nodes, skip_if, wait_until};

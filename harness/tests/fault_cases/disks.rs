@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ordeal_base::latch::Latch;
 use ordeal_client::wire::NodeId;
-use ordeal_harness::cluster::{Action, Cluster, NodeState};
-use ordeal_harness::lab::disk::{DiskFault, Disks, Loss};
-use ordeal_harness::lab::{self, LabKind};
-use ordeal_harness::latch::Latch;
+use ordeal_cluster::{Action, Cluster, NodeState};
+use ordeal_lab as lab;
+use ordeal_lab::LabKind;
+use ordeal_lab::disk::{DiskFault, Disks, Loss};
 use test_support::Need;
 
 use super::{cluster_on, nodes, skip_if, wait_until};

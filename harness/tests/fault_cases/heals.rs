@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
 use ordeal_client::wire::NodeId;
-use ordeal_harness::cluster::Action;
-use ordeal_harness::lab::{self, Lab, LabKind, Link, PROBE_TIMEOUT, SILENCE, all_links};
+use ordeal_cluster::Action;
+use ordeal_lab as lab;
+use ordeal_lab::{Lab, LabKind, Link, PROBE_TIMEOUT, SILENCE, all_links};
 use test_support::Need;
 
 use super::{cluster, link, nodes, set, skip_if, tools, wait_until};

@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ordeal_client::wire::NodeId;
-use ordeal_harness::cluster::Action;
-use ordeal_harness::lab::net::impairment::Impairment;
-use ordeal_harness::lab::{self, Lab, LabKind, Link, all_links};
+use ordeal_cluster::Action;
+use ordeal_lab as lab;
+use ordeal_lab::net::impairment::Impairment;
+use ordeal_lab::{Lab, LabKind, Link, all_links};
 
 use super::{cluster_in, link, nodes, set};
 

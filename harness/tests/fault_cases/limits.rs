@@ -5,9 +5,9 @@ use std::net::TcpStream;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ordeal_client::wire::NodeId;
-use ordeal_harness::cluster::{Action, NodeState};
-use ordeal_harness::lab::LabKind;
-use ordeal_harness::lab::limits::ResourceLimit;
+use ordeal_cluster::{Action, NodeState};
+use ordeal_lab::LabKind;
+use ordeal_lab::limits::ResourceLimit;
 
 use super::{cluster, wait_until};
 use crate::test_node::send;

@@ -17,9 +17,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::NodeId;
-use ordeal_harness::cluster::{Clock, Cluster, ClusterConfig};
-use ordeal_harness::lab::disk::Disks;
-use ordeal_harness::lab::{self, Lab, LabKind, Link};
+use ordeal_cluster::{Clock, Cluster, ClusterConfig};
+use ordeal_lab as lab;
+use ordeal_lab::disk::Disks;
+use ordeal_lab::{Lab, LabKind, Link};
 
 use crate::test_node::TestSystem;
 

@@ -5,8 +5,9 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::NodeId;
-use ordeal_harness::cluster::{Action, Cluster};
-use ordeal_harness::lab::{self, Lab, LabKind, Link, PROBE_TIMEOUT, ProxyLab, Shape, all_links};
+use ordeal_cluster::{Action, Cluster};
+use ordeal_lab as lab;
+use ordeal_lab::{Lab, LabKind, Link, PROBE_TIMEOUT, ProxyLab, Shape, all_links};
 
 use super::{cluster, link, nodes, set, wait_until};
 use crate::test_node::{send, send_on};

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, setns};
 use ordeal_client::wire::NodeId;
-use ordeal_harness::cluster::{Action, Cluster};
-use ordeal_harness::lab::net::impairment::{Impairment, PacketRecord};
-use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, all_links};
+use ordeal_cluster::{Action, Cluster};
+use ordeal_lab as lab;
+use ordeal_lab::net::impairment::{Impairment, PacketRecord};
+use ordeal_lab::{Keep, Lab, LabKind, Link, all_links};
 use test_support::Need;
 
 use super::{cluster, link, nodes, set, skip_if, wait_until};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use ordeal_client::wire::NodeId;
-use ordeal_harness::cluster::{Action, Cluster, Evidence, NodeState};
-use ordeal_harness::lab::corruption::Corruption;
-use ordeal_harness::lab::{LabKind, ProxyLab};
+use ordeal_cluster::{Action, Cluster, Evidence, NodeState};
+use ordeal_lab::corruption::Corruption;
+use ordeal_lab::{LabKind, ProxyLab};
 
 use super::{cluster, cluster_in, wait_until};
 use crate::test_node::send;

@@ -4,8 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
-use ordeal_harness::doctor::{State, doctor};
-use ordeal_harness::lab::{KernelLab, LabKind};
+use ordeal_lab::KernelLab;
 use test_support::Need;
 
 use super::nodes;
@@ -44,12 +43,14 @@ pub fn without_effect() {
 
 /// The doctor's report agrees with the backend that is chosen.
 pub fn doctor_matches_the_probes() {
-    let report = doctor();
-    let text = report.text();
-    assert!(report.can_run, "{text}");
-    let works = |what: &str| report.checks.iter().any(|check| check.what == what && check.state == State::Ok);
+    let output = crate::runner::output_of(&["ordeal", "doctor", "--json"]);
+    let text = String::from_utf8_lossy(&output.stdout);
+    let report: serde_json::Value = serde_json::from_str(&text).expect("the report is JSON");
+    assert_eq!(report["can_run"], true, "{text}");
+    let checks = report["checks"].as_array().expect("a list of checks");
+    let works = |what: &str| checks.iter().any(|check| check["what"] == what && check["state"] == "ok");
     assert!(works("loopback") && works("child"), "{text}");
-    assert_eq!(report.net == LabKind::Kernel, works("cut and heal a link"), "{text}");
+    assert_eq!(report["net"] == "kernel", works("cut and heal a link"), "{text}");
     for (check, need) in [
         ("cut and heal a link", Need::KernelNetwork),
         ("clocks", Need::ClockFaults),

@@ -3,28 +3,20 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Parser;
 use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ordeal_harness::artifacts::{Event, EventLog, RunDir, RunVerdict, Store, Summary, read_events};
-use ordeal_harness::latch::Latch;
-use ordeal_harness::local_cluster::{self, ClusterArgs};
-use ordeal_harness::plan::{FaultKind, WorkloadName};
-use ordeal_harness::run::interrupt::Interrupt;
+use ordeal_base::latch::Latch;
+use ordeal_output::interrupt::Interrupt;
+use ordeal_plan::{FaultKind, WorkloadName};
+use ordeal_results::artifacts::{Event, EventLog, RunDir, RunVerdict, Store, Summary, read_events};
 
 use super::fake_store::Bug;
 use super::{check_stored, config, run_fake, run_scenario, run_scenario_in};
-
-/// The arguments of `ordeal cluster`.
-#[derive(Parser)]
-struct ClusterCommand {
-    #[command(flatten)]
-    args: ClusterArgs,
-}
 
 /// Calls `then` from a background thread once the latest run has logged a matching event.
 fn on_event(
@@ -112,21 +104,19 @@ pub fn cluster_without_its_directory() {
     std::fs::set_permissions(&node, PermissionsExt::from_mode(0o755)).unwrap();
     let cluster = |args: &[&str]| {
         let dir = ["--dir", dir.to_str().expect("a UTF-8 path")];
-        local_cluster::run(
-            ClusterCommand::try_parse_from([&["cluster"], args, &dir].concat()).expect("valid flags").args,
-        )
+        crate::runner::execute(&[&["ordeal", "cluster"], args, &dir].concat())
     };
     std::thread::scope(|scope| {
         scope.spawn(|| {
             // Once the cluster answers, its signal handlers are installed.
-            while cluster(&["status"]).is_err() {
+            while cluster(&["status"]) != ExitCode::SUCCESS {
                 Latch::new().wait(Duration::from_millis(20));
             }
             std::fs::remove_dir_all(&dir).unwrap();
             interrupt();
         });
         let node = node.to_str().expect("a UTF-8 path");
-        assert_eq!(cluster(&["up", "--net", "proxy", "--node-bin", node]).unwrap(), 0);
+        assert_eq!(cluster(&["up", "--net", "proxy", "--node-bin", node]), ExitCode::SUCCESS);
     });
 }
 

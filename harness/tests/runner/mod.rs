@@ -8,9 +8,11 @@ use std::process::{Command, ExitCode, Output, Stdio};
 use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
+use clap::Parser;
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use ordeal_harness::HarnessCommand;
 
 /// Exit code of a case that this machine cannot run.
 pub const SKIPPED: i32 = 77;
@@ -20,6 +22,24 @@ const CASE_TIME_MAX: Duration = Duration::from_secs(150);
 
 /// The cases spend four fifths of their time waiting.
 const CASES_PER_CORE: usize = 3;
+
+/// The harness's command line.
+#[derive(Parser)]
+struct Cli {
+    #[command(subcommand)]
+    command: HarnessCommand,
+}
+
+/// Executes a command of the harness in this process. The first word is `ordeal`.
+pub fn execute(words: &[&str]) -> ExitCode {
+    Cli::try_parse_from(words).expect("valid flags").command.execute()
+}
+
+/// Like [`execute`], in a process of its own, whose `main` must pass the words on.
+pub fn output_of(words: &[&str]) -> Output {
+    let program = std::env::current_exe().expect("this program has a path");
+    Command::new(program).args(words).output().expect("this program starts")
+}
 
 /// Runs the cases that `args` select, each as `<this program> case <name>`.
 pub fn run(names: &[&str], args: &[&str]) -> ExitCode {

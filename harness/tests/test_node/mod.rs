@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant, SystemTime};
 
 use ordeal_client::wire::NodeId;
-use ordeal_harness::system::{ClientSetup, GroupView, NodeView, Place, System, SystemClient};
+use ordeal_system::{ClientSetup, GroupView, NodeView, Place, System, SystemClient};
 
 /// The reply timeout: far longer than loopback needs, yet short enough to wait out on a cut link.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(300);

@@ -3,12 +3,19 @@
 //! There are no other faults. Those that need real processes are rejected by name.
 
 use ordeal_client::wire::{GroupId, NodeId};
-use ordeal_harness_core::lab::Shape;
-use ordeal_harness_core::lab::disk::{DiskFault, Loss};
-use ordeal_harness_core::plan::faults::partition::Sides;
-use ordeal_harness_core::plan::{
-    self, AdminChange, Entry, FaultKind, ReadLevel, Role, Trigger, Victims, timed_families,
-};
+use ordeal_lab::Shape;
+use ordeal_lab::disk::DiskFault;
+use ordeal_lab::disk::Loss;
+use ordeal_plan as plan;
+use ordeal_plan::AdminChange;
+use ordeal_plan::Entry;
+use ordeal_plan::FaultKind;
+use ordeal_plan::ReadLevel;
+use ordeal_plan::Role;
+use ordeal_plan::Trigger;
+use ordeal_plan::Victims;
+use ordeal_plan::faults::partition::Sides;
+use ordeal_plan::timed_families;
 
 use crate::crashes::{CrashMode, PowerLoss};
 use crate::plan::Plan;

@@ -11,7 +11,7 @@
 use std::str::FromStr;
 
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::plan::Schedule;
+use ordeal_plan::Schedule;
 
 use crate::crashes::CrashMode;
 use crate::plan::{Plan, SECOND_US};

@@ -34,13 +34,11 @@ pub(crate) mod trial;
 #[cfg_attr(not(target_arch = "x86_64"), path = "unsupported.rs")]
 mod arch;
 
-pub use arch::install;
-pub use fault::ClockFault;
-pub use function::ClockFunction;
-pub use page::{ClockReading, Page};
-pub use speed::Speed;
-pub(crate) use start::attach;
-pub use start::spawn;
-pub use start::{Clocks, Installation};
-pub use trial::follows_exec;
-pub use trial::{prove_speed, refused};
+pub use self::arch::install;
+pub use self::fault::ClockFault;
+pub use self::function::ClockFunction;
+pub use self::page::{ClockReading, Page};
+pub use self::speed::Speed;
+pub(crate) use self::start::attach;
+pub use self::start::{Clocks, Installation, spawn};
+pub use self::trial::{follows_exec, prove_speed, refused};

@@ -22,10 +22,10 @@ use anyhow::{Context, ensure};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::time::ClockId;
 use nix::unistd::Pid;
+use ordeal_base::threads::Lock;
 
 use super::epoch::{self, MONOTONIC, WALL};
 use super::{ClockFault, ClockFunction, Speed};
-use crate::threads::Lock;
 
 pub(super) const PAGE_BYTES: u64 = 4096;
 

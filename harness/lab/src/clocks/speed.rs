@@ -6,7 +6,6 @@ use std::time::Duration;
 
 /// How many times faster than real time the nodes' clocks and timers run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct Speed(u32);
 
 impl Speed {

@@ -10,13 +10,13 @@ use anyhow::{Context, anyhow};
 use nix::errno::Errno;
 use nix::sys::prctl;
 use nix::unistd::Pid;
+use ordeal_base::threads::Lock;
 
 use super::arch::{self, Patcher};
 use super::{Page, Speed, follows_exec, install};
 use crate::procfs::status_field;
 use crate::sandbox::command::Launch;
 use crate::seccomp::{self, Answer, Handler, Listener, Notification, Rule, Server};
-use crate::threads::Lock;
 use crate::tracer::Tracer;
 
 /// The clocks of a group of programs and of all their descendants. It must outlive them.

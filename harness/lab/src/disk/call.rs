@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::libc::{S_IFDIR, S_IFMT};
+use ordeal_base::mask;
+use ordeal_base::text::write_name;
 use serde::{Deserialize, Serialize};
 
 use super::inode::Time;
 use super::tree::{ROOT, Tree};
-use crate::mask;
-use crate::text::write_name;
 
 /// Stands for the path of a file that has none.
 pub(super) const UNNAMED: &str = "(unnamed)";

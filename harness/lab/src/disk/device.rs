@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
+use ordeal_base::threads::Lock;
 
 use super::call::{Change, Side};
 use super::outside::Notes;
@@ -14,7 +15,6 @@ use super::page_cache::PageCache;
 use super::state::State;
 use super::write_back::WriteBack;
 use crate::procfs::{has_signal, status_field};
-use crate::threads::Lock;
 
 /// The file that a probe writes.
 pub(super) const PROBE_FILE: &str = "ordeal-probe";

@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 
 use nix::errno::Errno;
+use ordeal_base::threads::Lock;
 
 use super::call::{Change, UNNAMED};
 use super::inode::Time;
@@ -14,7 +15,6 @@ use super::mount::THREADS;
 use super::state::State;
 use super::tree::{ROOT, Tree};
 use super::{Disk, DiskModel, DiskView, Piece, Torn};
-use crate::threads::Lock;
 
 /// The contents of a disk.
 #[derive(Debug, Clone)]

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use nix::libc;
+use ordeal_base::threads::Lock;
 
 use super::call::Change;
 use super::device::Device;
 use super::mount::SOURCE;
 use super::outside;
 use crate::seccomp::{self, Answer, Condition, Handler, Listener, Notification, Rule};
-use crate::threads::Lock;
 
 const FS_IOC_FIEMAP: u32 = 0xC020_660B;
 const RANGE_MODES: u32 = (libc::FALLOC_FL_COLLAPSE_RANGE | libc::FALLOC_FL_INSERT_RANGE).cast_unsigned();

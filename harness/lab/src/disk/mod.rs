@@ -45,13 +45,13 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-pub use device::is_being_killed;
-pub use inode::Time;
-pub(crate) use mount::SOURCE;
-pub use mount::{Disk, refused};
-pub(crate) use outside::{Attempts, Intent};
-pub use state::Failure;
-pub use view::DiskView;
+pub use self::device::is_being_killed;
+pub use self::inode::Time;
+pub(crate) use self::mount::SOURCE;
+pub use self::mount::{Disk, refused};
+pub(crate) use self::outside::{Attempts, Intent};
+pub use self::state::Failure;
+pub use self::view::DiskView;
 
 /// The file system under the nodes' data directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -66,7 +66,6 @@ pub enum Disks {
 /// The guarantees that a disk gives for data that was not synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum DiskModel {
     /// Only POSIX's: a name is durable once its directory is synced, and unsynced sectors survive
     /// independently. A failed sync discards its data.

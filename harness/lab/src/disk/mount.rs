@@ -1,17 +1,17 @@
 //! Mounts a node's simulated disk, remounts it after a power loss, and finally saves it as plain files.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use anyhow::{Context, bail};
 use fuser::{BackgroundSession, Config, MountOption, Session};
 use nix::errno::Errno;
 use nix::mount::umount;
+use ordeal_base::threads::Lock;
 
 use super::call::Watcher;
 use super::device::Device;
@@ -23,7 +23,6 @@ use super::tree::Tree;
 use super::{DiskFault, DiskModel, DiskView, Loss, Lost};
 use crate::sandbox::command::{sandbox_command, stdout_of};
 use crate::seccomp::{Handler, Server};
-use crate::threads::Lock;
 use crate::{Choice, LabKind, is_inside};
 
 /// The name under which the disks appear among the mounts.

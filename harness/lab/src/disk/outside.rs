@@ -16,11 +16,11 @@ use std::sync::{Arc, Mutex};
 use nix::errno::Errno;
 use nix::libc::{self, c_long};
 use nix::sys::statvfs::{FsFlags, statvfs};
+use ordeal_base::threads::Lock;
 
 use super::device::Device;
 use super::tree::ROOT;
 use crate::seccomp::{Answer, Condition, Notification, Rule};
-use crate::threads::Lock;
 
 const WRITE_MODES: u32 = (libc::O_WRONLY | libc::O_RDWR).cast_unsigned();
 const CREATE: u32 = libc::O_CREAT.cast_unsigned();

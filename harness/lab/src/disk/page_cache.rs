@@ -8,8 +8,7 @@ use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
 use fuser::{INodeNo, Notifier};
-
-use crate::threads::Lock;
+use ordeal_base::threads::Lock;
 
 /// The longest wait for an eviction. The write itself may keep a page locked until it is answered.
 const EVICTION_TIME_MAX: Duration = Duration::from_millis(20);

@@ -17,6 +17,7 @@ use fuser::{
 };
 use nix::errno::Errno;
 use nix::libc;
+use ordeal_base::threads::Lock;
 
 use super::blocks::BLOCK;
 use super::call::{Change, NewAttributes};
@@ -24,7 +25,6 @@ use super::device::Device;
 use super::inode::{Body, Inode, Time};
 use super::state::{BYTES, State};
 use super::tree::{NAME_BYTES_MAX, Tree};
-use crate::threads::Lock;
 
 /// The cache lifetime of names and attributes.
 const CACHE_TTL: Duration = Duration::from_secs(365 * 24 * 60 * 60);

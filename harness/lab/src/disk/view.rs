@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ordeal_base::threads::Lock;
+
 use super::device::Device;
 use super::tree::ROOT;
-use crate::threads::Lock;
 
 /// The files of a disk as its node sees them, synced or not.
 pub struct DiskView {

@@ -1,9 +1,8 @@
 //! Gets an image by its reference, from a local Docker or Podman or else from its registry.
 
-use std::fmt;
-use std::io;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::{fmt, io};
 
 use anyhow::{anyhow, ensure};
 

@@ -21,14 +21,14 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-pub use confinement::{Confinement, Outside, unconfined};
-pub use container::is_running;
-pub use host::publish_names;
-pub(crate) use mounts::protect_kernel_settings;
-pub use mounts::resolve_within;
-pub use root::Root;
-pub use sdk::{OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE};
-pub use stdin::Stdin;
+pub use self::confinement::{Confinement, Outside, unconfined};
+pub use self::container::is_running;
+pub use self::host::publish_names;
+pub(crate) use self::mounts::protect_kernel_settings;
+pub use self::mounts::resolve_within;
+pub use self::root::Root;
+pub use self::sdk::{OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE};
+pub use self::stdin::Stdin;
 
 /// The surroundings of one process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use ordeal_base::node_id::NodeId;
+use ordeal_base::text::write_name;
 use serde::{Deserialize, Serialize};
 
-use crate::node_id::NodeId;
-use crate::text::write_name;
 use crate::{Link, all_links};
 
 /// The shape of a network partition.

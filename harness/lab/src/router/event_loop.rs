@@ -14,6 +14,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Token};
+use ordeal_base::node_id::NodeId;
+use ordeal_base::rng::{Stream, generator};
 use ordeal_history::display::printable;
 
 use super::envelope::{Envelope, Fields, Origin, Problem};
@@ -22,8 +24,6 @@ use super::links::{Links, SendOutcome};
 use super::pipes::{CHUNK_BYTES, Pipes};
 use super::services::{SERVICES, Services};
 use super::{Command, MessageCounts, NetworkCounts, Reply, Request, RouterConfig};
-use crate::node_id::NodeId;
-use crate::rng::{Stream, generator};
 use crate::{Impairments, Link};
 
 pub(super) const WAKER: Token = Token(usize::MAX);

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use crate::units::nanos;
+use ordeal_base::units::nanos;
 
 /// The name of the log in a run directory, and its name after rotation.
 pub const FILES: [&str; 2] = ["messages.log", "messages.log.old"];

@@ -3,11 +3,11 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use ordeal_base::rng::{Stream, derive};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use crate::net::impairment::model::{LinkModel, PacketDecision};
-use crate::rng::{Stream, derive};
 use crate::{Impairment, Impairments, Link};
 
 /// The latency of messages that involve no client.
@@ -85,8 +85,9 @@ impl Links {
 
 #[cfg(test)]
 mod tests {
+    use ordeal_base::rng::generator;
+
     use super::*;
-    use crate::rng::generator;
 
     #[test]
     fn every_distribution_has_the_mean_and_its_own_spread() {

@@ -23,17 +23,16 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use mio::{Poll, Waker};
+use ordeal_base::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 
-pub use envelope::{Fields, Origin};
-pub use links::{Distribution, Latency};
-pub use services::SERVICES;
-
+pub use self::envelope::{Fields, Origin};
 use self::event_loop::{EventLoop, WAKER};
 use self::journal::Journal;
+pub use self::links::{Distribution, Latency};
 use self::pipes::Pipes;
+pub use self::services::SERVICES;
 use super::{Choice, Impairment, Impairments, Keep, Lab, LabKind, Link, all_links, same_impairment};
-use crate::node_id::NodeId;
 
 /// Returns the network backend of a run through a router, which needs no namespaces.
 pub fn choice() -> Choice {

@@ -205,8 +205,9 @@ fn canonical(json: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ordeal_base::rng::{Stream, generator};
+
     use super::*;
-    use crate::rng::{Stream, generator};
 
     struct Fixture(Services, Instant);
 

@@ -18,11 +18,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 
 use super::command::{CHOICE, SELF, sandbox_command};
+pub use super::command::{Choice, is_inside};
 use super::probe::Trial;
 use super::signals::{Reap, SignalForwarder};
 use crate::LabKind;
-
-pub use super::command::{Choice, is_inside};
 
 /// The value of `--net`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]

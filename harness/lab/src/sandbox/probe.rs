@@ -6,13 +6,13 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use ordeal_base::node_id::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Choice, is_inside, sandbox_command};
 use super::step_kind::StepKind;
 use crate::net::impairment::Impairment;
 use crate::net::kernel::{KernelLab, tool};
-use crate::node_id::NodeId;
 use crate::{Lab, LabKind, Link, PROBE_TIMEOUT};
 
 /// The timeout of the probe: 20 times its usual duration.

@@ -1,6 +1,5 @@
 //! Waits for a child process while forwarding termination signals to it.
 
-use crate::procfs::has_signal;
 use std::process::Child;
 
 use anyhow::Context;
@@ -10,6 +9,8 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use signal_hook::consts::SIGCHLD;
 use signal_hook::iterator::Signals;
+
+use crate::procfs::has_signal;
 
 /// Exit code of a failed set-up.
 pub(crate) const SETUP_FAILED: u8 = 13;

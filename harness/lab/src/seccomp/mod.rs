@@ -10,7 +10,6 @@ mod filter;
 mod listener;
 mod server;
 
-pub(crate) use filter::{Condition, Rule};
-pub(crate) use listener::{Answer, Listener, Notification};
-pub(crate) use server::Handler;
-pub(crate) use server::{Server, connect};
+pub(crate) use self::filter::{Condition, Rule};
+pub(crate) use self::listener::{Answer, Listener, Notification};
+pub(crate) use self::server::{Handler, Server, connect};

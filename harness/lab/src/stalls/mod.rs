@@ -27,11 +27,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use nix::unistd::Pid;
 
-pub use names::exact_pattern;
-pub use policy::{Budget, Calm};
-pub use staller::{Findings, Staller};
-pub use table::Tables;
-
+pub use self::names::exact_pattern;
+pub use self::policy::{Budget, Calm};
+pub use self::staller::{Findings, Staller};
+pub use self::table::Tables;
 use super::sandbox::command::this_program;
 use super::tracer::{Tracer, tracee};
 

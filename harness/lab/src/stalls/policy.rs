@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use ordeal_base::threads::Lock;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::table::Table;
-use crate::threads::Lock;
 
 /// The stalled seconds that a node earns in a second.
 const CREDIT_RATE: f64 = 0.5;
@@ -146,8 +146,9 @@ impl<'a> Policy<'a> {
 
 #[cfg(test)]
 mod tests {
+    use ordeal_base::rng::{Stream, generator};
+
     use super::*;
-    use crate::rng::{Stream, generator};
     use crate::stalls::table::Function;
 
     const LONGEST: Duration = Duration::from_millis(512);

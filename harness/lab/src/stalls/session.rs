@@ -15,6 +15,7 @@ use nix::sys::ptrace::{self, Options};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus};
 use nix::unistd::{Pid, getpid};
+use ordeal_base::threads::Lock;
 
 use super::Held;
 use super::policy::Policy;
@@ -22,7 +23,6 @@ use super::program::{Module, Program};
 use super::threads::{self, Activity};
 use super::waits::Waits;
 use crate::procfs::has_signal;
-use crate::threads::Lock;
 use crate::tracer::tracee::{self, Memory, POLL_INTERVAL};
 
 /// The longest wait between two looks for stopped threads, and the interval at which functions are armed again.

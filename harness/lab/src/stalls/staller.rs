@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use nix::unistd::{Pid, getpid};
+use ordeal_base::threads::Lock;
 use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 
@@ -15,7 +16,6 @@ use super::session::Session;
 use super::threads::{self, Activity};
 use super::waits::Waits;
 use super::{Held, Tables, python};
-use crate::threads::Lock;
 use crate::tracer::Tracer;
 
 /// How often a process is inspected again, for a new program or new libraries.

@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use anyhow::{Context, ensure};
 use object::read::{ReadCache, ReadCacheOps};
 use object::{Architecture, Object, ObjectSection, ObjectSymbol, SymbolKind};
+use ordeal_base::threads::Lock;
 
 use super::{golang, names, unwind};
-use crate::threads::Lock;
 
 /// The instruction `int3`.
 pub(super) const BREAKPOINT: u8 = 0xcc;

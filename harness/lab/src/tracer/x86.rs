@@ -9,7 +9,7 @@ use nix::libc::{self, user_regs_struct};
 use nix::sys::ptrace;
 use nix::unistd::Pid;
 
-pub(crate) use timed_wait::{has_result, interrupted_timeout, time_out};
+pub(crate) use self::timed_wait::{has_result, interrupted_timeout, time_out};
 
 /// `ERESTARTNOHAND`, with which a call is made again unless a signal handler runs.
 const RESTART_UNLESS_HANDLED: i64 = -514;

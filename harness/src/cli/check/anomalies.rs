@@ -1,11 +1,12 @@
 //! Lists the anomalies of any model in the form that a run gives them, for `check --json`.
 
-use ordeal_harness_core::internal::{Listing, anomalies_of, outline};
 use ordeal_history::check::Analysis;
 use ordeal_history::display::Row;
 use ordeal_history::{History, Verdict};
+use ordeal_report::listing::Listing;
+use ordeal_results::artifacts::AnomalyRecord;
+use ordeal_results::verdict::workload::{anomalies_of, outline};
 
-use crate::artifacts::AnomalyRecord;
 use crate::cli::input::Subject;
 
 /// Keys and times take a second reading of the history, which must not push a check past its limits.

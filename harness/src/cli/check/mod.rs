@@ -12,19 +12,33 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::artifacts::named_diagnosis;
-use crate::plan::Options;
 use clap::Args;
-use ordeal_harness_core::internal::spec::check_measurable;
-use ordeal_harness_core::internal::{KindSet, LoggedKinds, Requirement, check_requirements};
-use ordeal_harness_core::internal::{
-    RunResult, counts_of_report, diagnose, diagnosis, examine_analysis, millis, recorded,
-    requests as requests_of,
-};
+use ordeal_base::units::millis;
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
 use ordeal_history::display::printable;
 use ordeal_history::{Counts, Guarantees, Verdict};
+use ordeal_output::exit::{Cause, code_of};
+use ordeal_output::progress::{explain, say};
+use ordeal_plan::{KindSet, Options};
+use ordeal_report::diagnosis;
+use ordeal_report::text::availability_by_kind;
+use ordeal_results::artifacts::fault_log::LoggedKinds;
+use ordeal_results::artifacts::require::Requirement;
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_results::artifacts::{
+    AnomalyRecord, Availability, Diagnosis, Event, RunDir, RunState, RunVerdict, Store, StoreError,
+    named_diagnosis,
+};
+use ordeal_results::verdict::diagnosis::diagnose;
+use ordeal_results::verdict::kind_counts::counts_of_report;
+use ordeal_results::verdict::requests::requests as requests_of;
+use ordeal_results::verdict::require::check_requirements;
+use ordeal_results::verdict::workload::{examine_analysis, recorded};
+use ordeal_results::verdict::{
+    Failing, MergedCheck, PartialCheck, RequestLog, describe_guarantees, full_stop, run_verdict,
+};
+use ordeal_run::spec::check_measurable;
 use serde::Serialize;
 
 use self::origins::CitedOrigins;
@@ -32,15 +46,6 @@ use self::total::Total;
 use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
-use crate::artifacts::{
-    AnomalyRecord, Availability, Diagnosis, Event, RunDir, RunState, RunVerdict, Store, StoreError,
-};
-use crate::exit::{Cause, code_of};
-use crate::report::text::availability_by_kind;
-use crate::run::progress::{explain, say};
-use crate::verdict::{
-    Failing, MergedCheck, PartialCheck, RequestLog, describe_guarantees, full_stop, run_verdict,
-};
 
 /// Holds the [`Total`] so far, for a process that continues after a file has exceeded a limit.
 const RESUME_VARIABLE: &str = "ORDEAL_CHECK_RESUME";

@@ -7,11 +7,11 @@ use std::time::Instant;
 use ordeal_history::check::spill::Parts;
 use ordeal_history::check::{Pipeline, Strictness};
 use ordeal_history::{Budget, Progress};
+use ordeal_output::progress::Screen;
+use ordeal_results::verdict::{Observations, PartialCheck};
 
 use crate::cli::input::Subject;
 use crate::cli::{Failure, input_error};
-use crate::run::progress::Screen;
-use crate::verdict::{Observations, PartialCheck};
 
 /// A part may take half of the memory. The search gets the other half.
 const MEMORY_DIVISOR: usize = 2;

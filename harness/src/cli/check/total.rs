@@ -1,9 +1,8 @@
 //! The total over several files: the last line of `ordeal check`.
 
+use ordeal_output::exit::{Cause, code_of};
+use ordeal_results::artifacts::RunVerdict;
 use serde::{Deserialize, Serialize};
-
-use crate::artifacts::RunVerdict;
-use crate::exit::{Cause, code_of};
 
 /// The number of files by result.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -5,19 +5,22 @@ mod view;
 
 use std::time::Duration;
 
-use crate::artifacts::named_events;
 use clap::Args;
-use ordeal_harness_core::internal::{ErrorCount, Filter, Listing, RunResult, recorded};
+use ordeal_plan::Plan;
+use ordeal_report::errors::ErrorCount;
+use ordeal_report::filter::Filter;
+use ordeal_report::listing::Listing;
+use ordeal_report::text;
+use ordeal_results::artifacts::result::RunResult;
+use ordeal_results::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, named_events, spans};
+use ordeal_results::verdict::workload::recorded;
+use ordeal_results::verdict::{metrics, window};
 use serde::Serialize;
 
 use self::view::View;
 use super::input::{HistoryArgs, is_history};
 use super::output::{print, print_json};
 use super::{CommandResult, input_error, night, time};
-use crate::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, spans};
-use crate::plan::Plan;
-use crate::report::text;
-use crate::verdict::{metrics, window};
 
 /// Flags of `ordeal show`.
 #[derive(Debug, Args)]

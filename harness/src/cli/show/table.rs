@@ -1,10 +1,12 @@
 //! The table of operations that `ordeal show` prints, and its lines of JSON.
 
 use ordeal_client::table::align;
-use ordeal_harness_core::internal::{Entry, HistoryContext, error_excerpt};
 use ordeal_history::display::{self, Status, moment, printable, shortened};
 use ordeal_history::formats::Caveats;
 use ordeal_history::{ClientId, Operation};
+use ordeal_report::entry::Entry;
+use ordeal_report::errors::error_excerpt;
+use ordeal_report::table::Context as HistoryContext;
 use serde::Serialize;
 
 /// An error in a line of JSON is shortened to this many characters.

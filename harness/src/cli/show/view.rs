@@ -3,24 +3,28 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use anyhow::anyhow;
-use ordeal_harness_core::internal::{
-    Band, Entry, ErrorCount, FileListing, Filter, HistoryContext, Listing, Selection, ranked,
-};
 use ordeal_history::check::{Analysis, Checked};
 use ordeal_history::display::{self, Excerpts, Status, counted, moment, printable, shortened};
 use ordeal_history::formats::FaultNote;
 use ordeal_history::{ClientId, Operation, Verdict};
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::say;
+use ordeal_report::bands::Band;
+use ordeal_report::entry::{Entry, failing_rows};
+use ordeal_report::errors::ErrorCount;
+use ordeal_report::filter::{Filter, Selection};
+use ordeal_report::listing::{FileListing, Listing};
+use ordeal_report::table::Context as HistoryContext;
+use ordeal_report::{call_text, result_text};
+use ordeal_results::artifacts::{Operations, RunDir};
+use ordeal_results::verdict::workload::ranked;
+use ordeal_results::verdict::{Failing, failing, full_stop};
 
 use super::ShowArgs;
 use super::table::{Listed, Row, aligned, generic_row, key_value_row};
-use crate::artifacts::{Operations, RunDir};
 use crate::cli::input::{Subject, warn};
 use crate::cli::output::{json_lines, print, print_json};
 use crate::cli::{CommandResult, Failure, usage_error};
-use crate::exit::Cause;
-use crate::report::{call_text, result_text};
-use crate::run::progress::say;
-use crate::verdict::{Failing, failing, full_stop};
 
 /// The most counterexamples that `--failing` shows.
 const FAILING_MAX: usize = 3;
@@ -83,7 +87,7 @@ impl<'a> View<'a> {
                 let id_max = all.iter().take(FAILING_MAX).flat_map(Failing::all).max();
                 let context = self.context(&imported.faults, id_max, !self.args.json);
                 for one in all.iter().take(FAILING_MAX) {
-                    let rows = one.table(history, self.value_chars()).into_iter();
+                    let rows = failing_rows(one, history, self.value_chars()).into_iter();
                     let rows = rows.map(|(op, call, result)| key_value_row(op, call, result, &caveats));
                     text.extend([context.names.in_own_text(&one.sentence), String::new()].map(prose));
                     text += &self.table(rows, &context, &one.operations, &one.open)?;

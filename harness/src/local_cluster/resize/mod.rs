@@ -16,12 +16,12 @@ use clap::Args;
 use ordeal_client::survey::{Survey, SurveyError};
 use ordeal_client::topology::{GroupState, Refusal};
 use ordeal_client::wire::{GroupId, NodeId};
+use ordeal_output::progress::say;
 
+use self::plan::{Goal, Load, Plan, PlanError, Step};
 use super::control::{self, NodeChange, NodeStatus, Request, Response};
 use super::manifest::ClusterManifest;
 use super::{ClusterDir, access, dir_flag, print, usage};
-use crate::run::progress::say;
-use plan::{Goal, Load, Plan, PlanError, Step};
 
 /// How long the controller may take to answer, which may need an election.
 const TIMEOUT: Duration = Duration::from_secs(20);

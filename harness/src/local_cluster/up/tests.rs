@@ -1,10 +1,10 @@
 //! Tests of a local cluster's crash reports, network and directory.
 
 use ordeal_client::wire::ClusterId;
+use ordeal_cluster::Action;
+use ordeal_lab::{Impairment, all_links};
 
 use super::*;
-use crate::cluster::Action;
-use crate::lab::{Impairment, all_links};
 
 #[test]
 fn every_crash_is_reported_once() {
@@ -20,7 +20,7 @@ fn every_crash_is_reported_once() {
 
 /// Returns a network for two nodes, and a cluster that has started neither.
 fn empty(dir: &Path) -> (Arc<dyn Lab>, Cluster) {
-    let lab = crate::lab::open(LabKind::Proxy, &[1, 2].map(NodeId)).expect("a network");
+    let lab = ordeal_lab::open(LabKind::Proxy, &[1, 2].map(NodeId)).expect("a network");
     let manifest = ClusterManifest {
         cluster: ClusterId(7).to_string(),
         nodes: 2,

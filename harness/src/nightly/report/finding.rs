@@ -4,11 +4,11 @@ use std::fmt;
 use std::path::Path;
 
 use ordeal_history::display::{counted, shell_word};
+use ordeal_results::artifacts::RealTimeReplay;
 use serde::Serialize;
 
 use super::changes::{Absence, Builds};
 use super::{date, duration, plural};
-use crate::artifacts::RealTimeReplay;
 use crate::nightly::record::{self, Example, Group, Rate, Recipe, Record, group_id};
 use crate::nightly::store::{FAILURES, SCHEDULES};
 use crate::nightly::trend::Trend;

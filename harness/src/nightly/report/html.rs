@@ -2,12 +2,13 @@
 
 use std::fmt::{self, Write};
 
-use ordeal_harness_core::internal::STYLE as COMMON_STYLE;
-use ordeal_harness_core::internal::escape::{Escaped, head};
+use ordeal_base::text::head;
+use ordeal_output::escape::Escaped;
+use ordeal_report::page::STYLE as COMMON_STYLE;
+use ordeal_results::artifacts::FaultTable;
 
 use super::changes::Change;
 use super::{Finding, Link, Report, Status, duration, plural};
-use crate::artifacts::FaultTable;
 use crate::nightly::build::Build;
 use crate::nightly::child_run::scenario_situation;
 use crate::nightly::store::PAGE;

@@ -2,7 +2,7 @@
 //!
 //! The file has a `failure` or an `error` exactly if the exit code is not 0.
 
-use ordeal_harness_core::internal::escape::Escaped;
+use ordeal_output::escape::Escaped;
 
 use super::{Report, Status};
 

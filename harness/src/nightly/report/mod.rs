@@ -15,8 +15,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use ordeal_harness_core::internal::escape::head;
+use ordeal_base::text::head;
 use ordeal_history::display::counted;
+use ordeal_output::exit::Cause;
+use ordeal_results::artifacts::FaultTable;
+use ordeal_system::Assertion;
 use serde::Serialize;
 
 use self::changes::NightBuild;
@@ -28,10 +31,7 @@ use super::build::Build;
 use super::record::{self, Counts, ProfileStats, Record, State, group_id};
 use super::store::{self, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
 use super::trend::has_tested;
-use crate::artifacts::FaultTable;
-use crate::exit::Cause;
 use crate::run::child::most_severe;
-use crate::system::Assertion;
 
 /// The page lists all assertions that never held.
 const NEVER_HELD_CHARS_MAX: usize = 400;

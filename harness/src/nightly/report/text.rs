@@ -1,9 +1,9 @@
 //! The summary for terminals, and its Markdown form for CI.
 
-use ordeal_harness_core::internal::escape::{head, markdown as escape, markdown_block};
+use ordeal_base::text::{head, one_line};
+use ordeal_output::escape::{markdown as escape, markdown_block};
 
 use super::{Report, Status};
-use ordeal_harness_core::internal::one_line;
 
 const CHANGES: &str = "Since the last night";
 /// Groups per section. The page has all of them.

@@ -6,23 +6,21 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use ordeal_harness_core::internal::KNOWN_FAILURES_VARIABLE;
-use ordeal_harness_core::internal::crash_test::JOBS_VARIABLE;
-use ordeal_harness_core::internal::secrets;
+use ordeal_crash::JOBS_VARIABLE;
+use ordeal_output::exit::Cause;
+use ordeal_output::secrets;
+use ordeal_plan::TIME_MS_MIN;
+use ordeal_run::recovery::known::KNOWN_FAILURES_VARIABLE;
 
 use super::Runner;
 use super::job::{Job, Purpose, Task};
-use crate::exit::Cause;
 use crate::nightly::config::{Time, flag_name, has_own_speed};
-use crate::nightly::record::STORED;
-use crate::nightly::record::{Example, Recipe, Record, State};
+use crate::nightly::record::{Example, Recipe, Record, STORED, State};
 use crate::nightly::report::duration;
-use crate::nightly::retention;
 use crate::nightly::scheduler::Draw;
-use crate::nightly::skipped_replays;
 use crate::nightly::store::{MEMORY, WORK, at};
 use crate::nightly::triage::{self, RATE_REPLAYS, Stored};
-use crate::plan::TIME_MS_MIN;
+use crate::nightly::{retention, skipped_replays};
 use crate::run::child::{self, Process, SKIP_REPLAY_VARIABLE};
 
 /// A run with one of these flags decides itself how long it restarts crash states.

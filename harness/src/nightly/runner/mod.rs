@@ -15,9 +15,12 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use nix::sys::resource::UsageWho;
 use nix::sys::signal::Signal;
-use ordeal_harness_core::internal::{millis, one_line};
+use ordeal_base::text::one_line;
+use ordeal_base::units::millis;
+use ordeal_output::progress::{Screen, explain};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use self::job::{Job, Purpose, Task};
 use super::config::{Settings, Time};
 use super::load::Load;
 use super::record::{Record, State};
@@ -30,8 +33,6 @@ use super::store::Store;
 use super::triage::{self, Stored};
 use super::usage::FaultTimes;
 use crate::run::child::cpu_time;
-use crate::run::progress::{Screen, explain};
-use job::{Job, Purpose, Task};
 
 /// The disk space that is set aside for each job until a run has needed more.
 pub(crate) const JOB_BYTES: u64 = 64 << 20;

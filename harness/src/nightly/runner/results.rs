@@ -6,11 +6,11 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use nix::sys::resource::UsageWho;
-use ordeal_harness_core::internal::Problem;
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::Problem;
 
 use super::Runner;
 use super::job::{Job, Purpose, Task};
-use crate::exit::Cause;
 use crate::nightly::child_run::ChildRun;
 use crate::nightly::profiles::STALLS;
 use crate::nightly::record::{self, Example, Recipe, STORED, State, group_id, is_bug, is_inconclusive};

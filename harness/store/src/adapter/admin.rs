@@ -1,13 +1,11 @@
 //! Shard migrations in the built-in store: requests them, waits, and verifies them by the controller's
 //! configuration.
 
-use ordeal_client::creation;
 use ordeal_client::wire::{
     AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, Owner, RejectReason, ShardId,
 };
-use ordeal_client::{Client, members_of};
-
-use crate::system::{Moving, Unmoved};
+use ordeal_client::{Client, creation, members_of};
+use ordeal_system::{Moving, Unmoved};
 
 /// The most polls of the configuration. Each waits up to a second for a change.
 const POLLS_MAX: u32 = 20;

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use ordeal_base::threads::concurrently;
 use ordeal_client::wire::WriteOp;
 use ordeal_client::{ClientConfig, Operation, Pipeline};
-use ordeal_harness_core::internal::concurrently;
+use ordeal_system::{ClientSetup, Flood};
 
 use super::OrdealSystem;
-use crate::system::{ClientSetup, Flood};
 
 /// The interval at which replies are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

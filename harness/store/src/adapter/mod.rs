@@ -1,9 +1,9 @@
 //! The adapter for the built-in store. It uses only the node's flags, its output and the public client.
 
 pub(super) mod admin;
-pub(crate) mod certificates;
+pub mod certificates;
 pub(super) mod load;
-pub(crate) mod spec;
+pub mod spec;
 mod streams;
 mod tuning;
 pub(super) mod txn;
@@ -15,18 +15,18 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ordeal_base::threads::Lock;
 use ordeal_client::wire::{
     ClusterId, GroupId, MemberChange, NodeId, ReadLevel, RoleName, ShardId, Version as WireVersion,
 };
 use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError, Prefer, Written};
-use ordeal_harness_core::internal::Lock;
 use ordeal_history::{Answer, Call, Claim, Outcome, Value, Version};
-
-use crate::system::{
+use ordeal_system::{
     Administrator, Capabilities, ClientSetup, ClusterAdmin, Contact, Copies, Feature, Flood, GroupView,
     KeyValueClient, Moving, NodeView, Place, Routing, System, SystemClient, Unmoved,
 };
-use certificates::Certificates;
+
+use self::certificates::Certificates;
 
 /// Frames shown from the end of a log: the last half second of a busy one.
 const FRAMES_SHOWN: &str = "200";
@@ -140,7 +140,7 @@ impl System for OrdealSystem {
         &self,
         mut setup: ClientSetup,
         routing: Routing,
-    ) -> anyhow::Result<Box<dyn crate::op::Client>> {
+    ) -> anyhow::Result<Box<dyn ordeal_system::op::Client>> {
         let config = self.config(&setup);
         let mut addresses = setup.members.clone();
         addresses.extend(setup.dial.clone());

@@ -2,22 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::plan::Options;
 use anyhow::ensure;
+use ordeal_base::rng::{Stream, derive, generator};
+use ordeal_base::threads::Lock;
 use ordeal_client::wire::ClusterId;
-use ordeal_harness_core::internal::Lock;
-use ordeal_harness_core::internal::registry::{self, ConsistencyOptions};
-use ordeal_harness_core::internal::spec::{Adapter, Target, TestSpec};
-use ordeal_harness_core::plan::ReadLevel;
 use ordeal_history::check::Consistency;
+use ordeal_plan::{Options, ReadLevel, Settings};
+use ordeal_run::spec::{Adapter, Target, TestSpec};
+use ordeal_system::Capabilities;
+use ordeal_workload::registry;
+use ordeal_workload::registry::ConsistencyOptions;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::certificates::Certificates;
 use super::{OrdealOptions, OrdealSystem, tuning};
-use crate::plan::Settings;
-use crate::rng::{Stream, derive, generator};
-use crate::system::Capabilities;
 
 /// The adapter of the built-in store.
 pub struct StoreAdapter;

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use ordeal_client::wire::{Interest, Mark, NodeId, ReadLevel, RefusalReason, Version};
 use ordeal_client::{Client as StoreClient, ClientConfig, ClientError, ListOptions, Watch, WatchPosition};
-use ordeal_harness_core::internal::{reject, unsupported};
-
-use crate::op::{Client, Completion, Op, Value, json};
-use crate::system::KeyValueClient;
+use ordeal_system::KeyValueClient;
+use ordeal_system::op::reject::{reject, unsupported};
+use ordeal_system::op::{Client, Completion, Op, Value, json};
 
 /// A revision is a version's index plus this times its epoch.
 const EPOCH: u64 = 1_000_000_000_000;

@@ -30,10 +30,10 @@ mod perform;
 mod raft;
 mod shard;
 
-use crate::exit::Cause;
+use ordeal_output::exit::Cause;
 
-pub use context::Testbed;
-pub use perform::{ScenarioContext, perform};
+pub use self::context::Testbed;
+pub use self::perform::{ScenarioContext, perform};
 
 /// A scenario.
 #[derive(Clone, Copy)]

@@ -7,26 +7,29 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::Context;
-use ordeal_harness_core::internal::{FaultLog, Problem, ProblemKind, Session, alongside, concurrently};
+use ordeal_base::latch::Latch;
+use ordeal_base::rng::{Stream, generator};
+use ordeal_base::threads::{alongside, concurrently};
+use ordeal_cluster::Cluster;
 use ordeal_history::Budget;
+use ordeal_lab::clocks::Speed;
+use ordeal_lab::{FaultProfile, Lab, LabKind, ProxyLab, Traffic};
+use ordeal_output::exit::Cause;
+use ordeal_output::interrupt::Interrupt;
+use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_output::progress::Screen;
+use ordeal_plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadName};
+use ordeal_results::artifacts::fault_log::FaultLog;
+use ordeal_results::artifacts::{Summary, WireCounts};
+use ordeal_results::verdict::RunFacts;
+use ordeal_run::session::Session;
+use ordeal_system::System;
 
 use super::context::client::{ClientFactory, Shared};
 use super::context::expect::AGREE_TIME_MAX;
 use super::context::monitor::Monitor;
 use super::context::{ActiveFaults, RequestedFaults, Testbed};
 use super::{Halt, Scenario, Step};
-use crate::artifacts::{Summary, WireCounts};
-use crate::cluster::Cluster;
-use crate::exit::Cause;
-use crate::lab::clocks::Speed;
-use crate::lab::{FaultProfile, Lab, LabKind, ProxyLab, Traffic};
-use crate::latch::Latch;
-use crate::plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadName};
-use crate::rng::{Stream, generator};
-use crate::run::interrupt::Interrupt;
-use crate::run::progress::Screen;
-use crate::system::System;
-use crate::verdict::RunFacts;
 
 /// The number of clients for the final reads.
 const READERS: usize = 4;

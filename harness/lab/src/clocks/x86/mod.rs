@@ -13,8 +13,7 @@ mod vdso;
 
 use nix::libc;
 
-pub use install::install;
-
+pub use self::install::install;
 use super::Page;
 use crate::seccomp::{Condition, Listener, Notification, Rule};
 

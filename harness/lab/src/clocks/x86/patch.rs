@@ -13,12 +13,12 @@ use nix::libc::user_regs_struct;
 use nix::sys::ptrace;
 use nix::sys::wait::Id;
 use nix::unistd::Pid;
+use ordeal_base::threads::Lock;
 
 use super::install::{AREA_BYTES, HOOK, Header};
 use super::site::{Site, TRAMPOLINE_BYTES, WINDOW_BYTES};
 use crate::procfs::status_field;
 use crate::seccomp::{Answer, Listener, Notification};
-use crate::threads::Lock;
 use crate::tracer::tracee::{self, Memory, POLL_INTERVAL, Stop};
 
 /// The kernel's internal results of a call that is about to be made again: `ERESTARTSYS` and `ERESTARTNOINTR`.

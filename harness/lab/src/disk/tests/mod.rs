@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::time::{Duration, UNIX_EPOCH};
 
+use DiskModel::{Ext4, Strict};
 use nix::errno::Errno;
 use nix::libc::{FALLOC_FL_KEEP_SIZE, FALLOC_FL_PUNCH_HOLE, S_IFDIR, S_IFSOCK};
 
@@ -16,8 +17,6 @@ use super::content::Content;
 use super::state::State;
 use super::tree::{ROOT, Tree};
 use super::{DiskFault, DiskModel, Loss, Lost, Piece, Time, Torn};
-
-use DiskModel::{Ext4, Strict};
 
 /// A disk with the durable files `f` and `g`, of two blocks of `a` and one of `g`.
 fn disk(model: DiskModel) -> State {

@@ -13,12 +13,12 @@ use std::time::{Duration, UNIX_EPOCH};
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount, umount};
 use nix::sched::{CloneFlags, unshare};
+use ordeal_base::threads::Lock;
 use test_support::{Need, require};
 
 use super::super::tree::{ROOT, Tree};
 use super::super::{Disk, DiskFault, DiskModel, Piece};
 use super::any_outcome;
-use crate::threads::Lock;
 
 const CALLS: usize = 50;
 /// The journal commits only on request. Without `dioread_nolock`, a commit waits for the data that it refers to.

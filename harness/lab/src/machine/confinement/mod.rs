@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{anyhow, ensure};
 use nix::libc;
+use ordeal_base::threads::Lock;
 
 use self::changes::Change;
 use self::view::View;
@@ -25,7 +26,6 @@ pub use self::view::unconfined;
 use super::Mount;
 use crate::disk::{Attempts, Disk, Intent};
 use crate::is_inside;
-use crate::threads::Lock;
 
 /// Later paths are not named.
 const PATHS_MAX: usize = 1_000;

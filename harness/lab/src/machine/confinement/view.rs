@@ -17,6 +17,7 @@ use nix::fcntl::{OFlag, open};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::stat::{Mode, SFlag, mknod};
+use ordeal_base::threads::concurrently;
 
 use super::changes::Layer;
 use crate::image;
@@ -25,7 +26,6 @@ use crate::machine::container::DEVICES;
 use crate::machine::mounts::{
     Tree, change_root, make_read_only, mount_new, mount_table, protect_kernel_settings,
 };
-use crate::threads::concurrently;
 
 /// The mount namespaces of the main thread, which is never in a view, and of the calling thread.
 const MAIN_NAMESPACE: &str = "/proc/self/ns/mnt";

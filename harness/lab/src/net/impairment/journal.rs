@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Instant;
 
+use ordeal_base::text::write_name;
+use ordeal_base::units::nanos;
 use ordeal_client::wire::Kind;
 use ordeal_client::wire::frame::{FRAME_BYTES_MAX, HEADER_BYTES};
 use serde::de::value::{self, StrDeserializer};
@@ -19,8 +21,6 @@ use serde::{Deserialize, Serialize};
 use super::datagram;
 use super::rotating::{self, RotatingFile};
 use crate::Link;
-use crate::text::write_name;
-use crate::units::nanos;
 
 /// About a million packets. At least the latest half is always kept.
 const BYTES_MAX: usize = 64 << 20;

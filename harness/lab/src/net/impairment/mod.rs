@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use journal::{PacketOutcome, PacketRecord, Window};
-pub use text::ParseImpairmentError;
+pub use self::journal::{PacketOutcome, PacketRecord, Window};
+pub use self::text::ParseImpairmentError;
 
 /// The name of the packet log in a run directory.
 pub const JOURNAL: &str = "packets.log";

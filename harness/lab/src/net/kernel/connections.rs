@@ -10,10 +10,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context;
+use ordeal_base::node_id::NodeId;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::node_at;
-use crate::node_id::NodeId;
 
 const ETH_P_ALL: u16 = 3;
 const FIN: u8 = 0x01;

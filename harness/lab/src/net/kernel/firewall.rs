@@ -15,11 +15,11 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use ordeal_base::threads::Lock;
 
 use super::namespace::Namespace;
 use super::tool::{self, PendingCommand};
 use super::{HARNESS, METER_PORT, PROBE_PORT, queue};
-use crate::threads::Lock;
 
 /// The candidate programs, the system's default first. Each is tested by its effect, because either variant
 /// may accept rules that the kernel then ignores.

@@ -5,11 +5,11 @@ use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use ordeal_base::node_id::NodeId;
 
 use super::probe_sockets::ProbeSockets;
 use crate::net::impairment::Impairment;
 use crate::net::impairment::stats::{ProbeStats, verify_all};
-use crate::node_id::NodeId;
 use crate::{Link, PROBE_TIMEOUT, SILENCE};
 
 /// The minimum interval between two probes on a link.

@@ -29,6 +29,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use ordeal_base::node_id::NodeId;
+use ordeal_base::rng::{Stream, generator};
+use ordeal_base::threads::{Lock, concurrently};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
@@ -42,10 +45,7 @@ use self::redelivery::Redelivery;
 use self::shaper::{Port, Shaper};
 use super::impairment::journal::Journal;
 use super::impairment::{Impairment, JOURNAL};
-use crate::node_id::NodeId;
-use crate::rng::{Stream, generator};
 use crate::sandbox::command::is_inside;
-use crate::threads::{Lock, concurrently};
 use crate::{
     Impairments, Keep, Lab, LabKind, Link, PROBE_TIMEOUT, SILENCE, all_links, check_links, same_impairment,
 };

@@ -6,11 +6,11 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Mutex, MutexGuard};
 
 use anyhow::{Context, bail};
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::Lock;
 
 use crate::Link;
 use crate::net::nonblocking::try_io;
-use crate::node_id::NodeId;
-use crate::threads::Lock;
 
 #[derive(Debug)]
 pub(super) struct ProbeSockets {

@@ -6,9 +6,9 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use ordeal_base::node_id::NodeId;
 
 use super::probe_sockets::ProbeSockets;
-use crate::node_id::NodeId;
 use crate::{Link, SILENCE};
 
 /// The interval between retransmissions. Several fit within [`SILENCE`].

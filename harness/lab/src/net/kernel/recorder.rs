@@ -18,13 +18,13 @@ use nix::sys::socket::{
     AddressFamily, LinkAddr, SockFlag, SockProtocol, SockType, recvfrom, setsockopt, socket, sockopt,
 };
 use nix::sys::time::{TimeVal, TimeValLike};
+use ordeal_base::threads::Lock;
 
 use super::{HARNESS, METER_PORT, PROBE_PORT, node_at};
 use crate::Link;
 use crate::net::impairment::datagram;
 use crate::net::impairment::journal::Journal;
 use crate::net::impairment::rotating::RotatingFile;
-use crate::threads::Lock;
 
 /// The limit for the current and the rotated file together: about 300,000 packets.
 const BYTES_MAX: usize = 64 << 20;

@@ -17,13 +17,13 @@ use anyhow::Context;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, SockaddrIn, sendto};
+use ordeal_base::threads::Lock;
 
 use super::HARNESS;
 use super::lost_segments::{LostSegments, Route};
 use super::namespace::Namespace;
 use super::queue::{self, Queue};
 use super::shaper::raw_socket;
-use crate::threads::Lock;
 
 /// The number of packets read from one queue at a time, so that a flood cannot keep a heal waiting for the lock.
 const BATCH_PACKETS: usize = 1024;

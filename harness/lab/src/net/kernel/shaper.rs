@@ -21,15 +21,15 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, sendto, socket,
 };
 use nix::sys::time::TimeSpec;
+use ordeal_base::node_id::NodeId;
+use ordeal_base::rng::{Stream, derive};
+use ordeal_base::threads::Lock;
 
 use super::METER_PORT;
 use super::queue::{self, Queue, QueuedPacket};
 use crate::net::impairment::datagram;
 use crate::net::impairment::journal::{Journal, PacketOutcome, PacketRecord, carries};
 use crate::net::impairment::model::{Arrival, LinkModel, PacketDecision};
-use crate::node_id::NodeId;
-use crate::rng::{Stream, derive};
-use crate::threads::Lock;
 use crate::{Impairments, Link};
 
 /// The number of packets read from one queue before the others get a turn.

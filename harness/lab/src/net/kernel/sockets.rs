@@ -13,7 +13,6 @@ const ADDRESS_DIGITS: usize = 8;
 
 /// A row of a table.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Socket {
     /// Its own end.
     pub local: SocketAddrV4,

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ordeal_base::rng::{Stream, derive};
 use ordeal_client::wire::frame::HEADER_BYTES;
 use ordeal_client::wire::{Message, NodeId};
 
 use super::profile::{Class, CutMode, FaultProfile, FaultRng, FrameDecision, class_of};
 use super::traffic::{Direction, Frames, Traffic};
 use crate::Link;
-use crate::rng::{Stream, derive};
 
 /// Decides what happens to every frame, and counts it.
 #[derive(Debug, Default)]

@@ -30,19 +30,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, getsockname, socket};
+use ordeal_base::node_id::NodeId;
+use ordeal_base::rng::{Stream, derive};
+use ordeal_base::threads::{Lock, concurrently};
 use ordeal_client::audience::Audience;
 
 use self::frames::FrameFaults;
 pub use self::profile::{CutMode, FaultProfile};
+use self::route::Route;
 use self::switch::{Handle, Switch};
 pub use self::traffic::{Count, Direction, Frames, Tally, Traffic};
 use super::impairment::Impairment;
 use super::impairment::stats::ProbeStats;
-use crate::node_id::NodeId;
-use crate::rng::{Stream, derive};
-use crate::threads::{Lock, concurrently};
 use crate::{Impairments, Lab, LabKind, Link, SILENCE, all_links, check_links, same_impairment};
-use route::Route;
 
 /// The timeout for a command. The proxy thread never blocks, so it expires only if the thread has exited.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);

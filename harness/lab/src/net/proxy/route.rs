@@ -1,8 +1,9 @@
 //! The connections that one listener of the proxy serves.
 
+use ordeal_base::node_id::NodeId;
+
 use super::traffic::Direction;
 use crate::Link;
-use crate::node_id::NodeId;
 
 /// The traffic that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,14 +10,14 @@ use anyhow::Context;
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token, Waker};
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::Lock;
 use ordeal_client::audience::Audience;
 
 use super::frames::FrameFaults;
 use super::pair::{Far, Pair, Progress};
 use super::profile::CutMode;
 use super::route::Route;
-use crate::node_id::NodeId;
-use crate::threads::Lock;
 use crate::{Impairments, Link};
 
 /// The connection limit. 9 nodes with 8 links and 100 clients each need about 1,000. Each costs two

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use ordeal_base::threads::Lock;
 use ordeal_client::wire::{
     AdminChange, Cause as ChangeCause, CommandId, Configuration, Decision, GroupId, Members, MoveEnd, NodeId,
     ReadLevel, ShardId,
 };
-use ordeal_harness_core::internal::Lock;
+use ordeal_system::Administrator;
 
 use super::client::ClientFactory;
 use crate::scenario::{Halt, Step};
-use crate::system::Administrator;
 
 /// The timeout of an admin request, and the time for which a change is retried.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ordeal_base::rng::{Stream, derive};
+use ordeal_base::threads::Lock;
 use ordeal_client::wire::{Configuration, GroupId, Members, NodeId, ReadLevel};
-use ordeal_harness_core::internal::Lock;
 use ordeal_history::{Answer, Call, ClientId, Outcome, Recorder, Value};
+use ordeal_system::{ClientSetup, Flood, System, SystemClient};
 
-use crate::rng::{Stream, derive};
 use crate::scenario::Step;
-use crate::system::{ClientSetup, Flood, System, SystemClient};
 
 /// Creates the scenario's clients.
 #[derive(Clone)]

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ordeal_base::threads::concurrently;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::concurrently;
+use ordeal_cluster::NodeState;
 use ordeal_history::{Answer, Call, Outcome, Value};
+use ordeal_system::NodeView;
 
 use super::client::RecordingClient;
 use super::{Testbed, ms};
-use crate::cluster::NodeState;
 use crate::scenario::{Halt, Step};
-use crate::system::NodeView;
 
 /// The time limit for electing a leader.
 const LEADER_TIME_MAX: Duration = Duration::from_secs(5);

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use ordeal_base::threads::concurrently;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::concurrently;
-use ordeal_harness_core::run::nemesis::target::FaultTarget;
+use ordeal_cluster::{Action, Cluster, Evidence, NodeState};
+use ordeal_lab::{CutMode, FaultProfile, Lab, Link, all_links};
+use ordeal_plan::FaultKind;
+use ordeal_results::artifacts::Event;
+use ordeal_results::artifacts::fault_log::FaultEntry;
+use ordeal_run::nemesis::target::FaultTarget;
 
 use super::Testbed;
-use crate::artifacts::Event;
-use crate::cluster::{Action, Cluster, Evidence, NodeState};
-use crate::lab::{CutMode, FaultProfile, Lab, Link, all_links};
-use crate::plan::FaultKind;
 use crate::scenario::{Halt, Step};
-use ordeal_harness_core::internal::FaultEntry;
 
 impl Testbed<'_> {
     /// Isolates nodes in both directions: frames are dropped and connections stay open. Verified by probes.

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ordeal_base::threads::{Lock, concurrently};
 use ordeal_client::wire::{AdminChange, Configuration, GroupId, NodeId, ShardId, shard_of};
-use ordeal_harness_core::internal::{Lock, concurrently};
 
 use super::admin::{AdminClient, is_settled, owned};
 use super::client::RecordingClient;
@@ -232,7 +232,7 @@ impl Testbed<'_> {
             let admin = self.factory.system.admin();
             let admin = admin.ok_or_else(|| anyhow::anyhow!("the system cannot transfer leadership"))?;
             let contact =
-                crate::system::Contact { members: self.factory.members.clone(), deadline: SHORT_TIMEOUT };
+                ordeal_system::Contact { members: self.factory.members.clone(), deadline: SHORT_TIMEOUT };
             // The loop's condition verifies the transfer.
             let _ = admin.transfer(&contact, 0, own[0]);
             if since.elapsed() > LEADERS_TIME_MAX {

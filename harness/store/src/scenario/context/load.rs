@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use ordeal_harness_core::internal::alongside;
+use ordeal_base::latch::Latch;
+use ordeal_base::rng::{Stream, derive};
+use ordeal_base::threads::alongside;
 use ordeal_history::{Call, Value};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -10,8 +12,6 @@ use rand_pcg::Pcg64Mcg;
 use super::Testbed;
 use super::client::{RecordingClient, is_ok};
 use super::groups::ExpectedValues;
-use crate::latch::Latch;
-use crate::rng::{Stream, derive};
 use crate::scenario::Step;
 
 /// The settings of a background load.

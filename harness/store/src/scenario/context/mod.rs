@@ -14,22 +14,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ordeal_base::latch::Latch;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::FaultLog;
+use ordeal_cluster::Cluster;
+use ordeal_lab::{FaultProfile, ProxyLab};
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::Screen;
+use ordeal_results::artifacts::Measure;
+use ordeal_results::artifacts::fault_log::FaultLog;
+use ordeal_system::SystemClient;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
+use self::admin::AdminClient;
+use self::client::{ClientFactory, RecordingClient};
+use self::monitor::Monitor;
 use super::{Halt, Layout, Step};
-use crate::artifacts::Measure;
-use crate::cluster::Cluster;
-use crate::exit::Cause;
-use crate::lab::{FaultProfile, ProxyLab};
-use crate::latch::Latch;
-use crate::run::progress::Screen;
-use crate::system::SystemClient;
-use admin::AdminClient;
-use client::{ClientFactory, RecordingClient};
-use monitor::Monitor;
 
 /// The suite's election timeout, used as a unit of waiting. The store's own is much shorter.
 pub(super) const ELECTION: Duration = Duration::from_secs(1);

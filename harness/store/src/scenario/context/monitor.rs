@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use ordeal_base::latch::Latch;
+use ordeal_base::threads::{Lock, concurrently};
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::{InvariantMonitor, Lock, concurrently};
-
-use crate::cluster::{Cluster, NodeState};
-use crate::lab::ProxyLab;
-use crate::latch::Latch;
-use crate::system::NodeView;
+use ordeal_cluster::{Cluster, NodeState};
+use ordeal_lab::ProxyLab;
+use ordeal_run::monitor::invariants::InvariantMonitor;
+use ordeal_system::NodeView;
 
 /// The polling interval. It doubles above seven nodes, because each poll costs every node some CPU time.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -4,10 +4,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use ordeal_base::threads::concurrently;
+
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
 use crate::scenario::{Halt, Step};
-use ordeal_harness_core::internal::concurrently;
 
 scenarios! {
     defaults { seconds: 6 }

@@ -7,12 +7,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::exit::Cause;
-use crate::lab::Lab;
-use crate::plan::{ReadLevel, Settings, WorkloadName};
+use ordeal_lab::Lab;
+use ordeal_output::exit::Cause;
+use ordeal_plan::{ReadLevel, Settings, WorkloadName};
+use ordeal_workload::{KeyPool, Workers, WorkersConfig, final_reads};
+
 use crate::scenario::context::{ELECTION, Testbed};
 use crate::scenario::{LOG_BYTES_MAX, SHORT_LOGS, Step};
-use crate::workload::{KeyPool, Workers, WorkersConfig, final_reads};
 
 /// One combination of settings.
 #[derive(Clone, Copy)]

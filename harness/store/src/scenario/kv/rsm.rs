@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use ordeal_harness_core::internal::alongside;
+use ordeal_base::threads::alongside;
 use ordeal_history::{Call, Outcome, Value};
 
 use crate::scenario::context::client::{RecordingClient, is_ok};

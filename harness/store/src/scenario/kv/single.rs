@@ -4,12 +4,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::exit::Cause;
+use ordeal_base::threads::concurrently;
+use ordeal_output::exit::Cause;
+
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
 use crate::scenario::context::expect::AGREE_TIME_MAX;
 use crate::scenario::{Halt, Step};
-use ordeal_harness_core::internal::concurrently;
 
 scenarios! {
     defaults { nodes: 1 }

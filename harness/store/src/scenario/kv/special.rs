@@ -4,11 +4,12 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::lab::Lab;
+use ordeal_base::threads::concurrently;
+use ordeal_lab::Lab;
+
 use crate::scenario::context::expect::AGREE_TIME_MAX;
 use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, LOG_BYTES_MAX, SHORT_LOGS, Step};
-use ordeal_harness_core::internal::concurrently;
 
 scenarios! {
     defaults {}

@@ -18,14 +18,15 @@ use anyhow::{Context, anyhow};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
+use ordeal_base::text::quote_tail;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::{Launch, quote_tail};
+use ordeal_lab::sandbox::command::Launch;
+use ordeal_lab::sandbox::exec::SELF;
+use ordeal_lab::{Lab, Link, PROBE_TIMEOUT, ProxyLab, SILENCE};
+use ordeal_output::exit::Cause;
+use ordeal_plan::FaultKind;
 use rand::RngExt;
 
-use crate::exit::Cause;
-use crate::lab::sandbox::exec::SELF;
-use crate::lab::{Lab, Link, PROBE_TIMEOUT, ProxyLab, SILENCE};
-use crate::plan::FaultKind;
 use crate::scenario::context::Testbed;
 use crate::scenario::{Halt, Step};
 

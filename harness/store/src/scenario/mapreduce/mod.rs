@@ -5,13 +5,13 @@ mod job;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ordeal_plan::FaultKind;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
+use self::job::{Job, Options, Role};
 use super::context::Testbed;
 use super::{Halt, Step};
-use crate::plan::FaultKind;
-use job::{Job, Options, Role};
 
 scenarios! {
     defaults { source: "not in the suite", seconds: 2, nodes: 1 }

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use ordeal_base::threads::concurrently;
 use ordeal_client::wire::Kind;
-use ordeal_harness_core::internal::concurrently;
 use ordeal_history::{Call, Value};
 
 use crate::scenario::context::expect::Request;

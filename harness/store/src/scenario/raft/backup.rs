@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{Kind, NodeId};
+use ordeal_lab::{Direction, Link};
+use ordeal_system::Flood;
 
-use crate::lab::{Direction, Link};
 use crate::scenario::context::{Testbed, ms};
 use crate::scenario::{Halt, Step};
-use crate::system::Flood;
 
 scenarios! {
     // A long timeout lets the isolated leader accept all writes before it steps down.

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::latch::Latch;
+use ordeal_base::latch::Latch;
+use ordeal_base::threads::alongside;
+
 use crate::scenario::Step;
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
-use ordeal_harness_core::internal::alongside;
 
 scenarios! {
     defaults { nodes: 5 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::exit::Cause;
+use ordeal_output::exit::Cause;
+
 use crate::scenario::context::{ELECTION, Testbed};
 use crate::scenario::{Halt, Step};
 

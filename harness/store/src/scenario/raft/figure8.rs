@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use ordeal_base::threads::alongside;
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::alongside;
 
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;

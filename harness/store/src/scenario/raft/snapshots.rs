@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use ordeal_client::wire::Kind;
+use ordeal_output::exit::Cause;
 use rand::RngExt;
 
-use crate::exit::Cause;
 use crate::scenario::context::Testbed;
 use crate::scenario::{Halt, Step};
 

@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use ordeal_base::latch::Latch;
+use ordeal_base::threads::alongside;
 use ordeal_client::wire::{
     AdminChange, Cause as ChangeCause, CommandId, Configuration, Decision, GroupId, NodeId,
 };
-use ordeal_harness_core::internal::alongside;
+use ordeal_lab::Lab;
 
 use super::reconfigure::{FEW, sixty_keys_in};
-use crate::lab::Lab;
-use crate::latch::Latch;
 use crate::scenario::context::admin::{AdminClient, is_settled, leaving};
 use crate::scenario::context::groups::{A, B, C, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::load::{Kind, Load};

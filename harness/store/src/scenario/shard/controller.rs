@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use ordeal_base::threads::concurrently;
 use ordeal_client::wire::{Cause as ChangeCause, Configuration, GroupId, Owner, ShardId};
-use ordeal_harness_core::internal::concurrently;
 
 use crate::scenario::context::Testbed;
 use crate::scenario::context::admin::{AdminClient, is_even, owned};

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use ordeal_base::threads::alongside;
 use ordeal_client::wire::{GroupId, Owner, ShardId};
-use ordeal_harness_core::internal::alongside;
 use ordeal_history::{Call, Value};
 
 use crate::scenario::context::client::is_ok;

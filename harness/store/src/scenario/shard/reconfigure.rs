@@ -277,7 +277,7 @@ fn progress_join(testbed: &mut Testbed<'_>) -> Step {
     let expected = sixty_keys_in(testbed, &[A, B, 1])?;
     let before = testbed.admin()?.newest()?;
     let mut admin = testbed.factory.admin()?;
-    let stop = crate::latch::Latch::new();
+    let stop = ordeal_base::latch::Latch::new();
     let mut answered: Vec<(String, Duration)> = Vec::new();
     let changes = std::thread::scope(|scope| -> Step<u32> {
         let thread = scope.spawn(|| -> Step<u32> {

@@ -6,11 +6,12 @@
 
 use std::time::{Duration, Instant};
 
+use ordeal_system::{GroupView, NodeView};
+
 use super::reconfigure::only_the_others_serve;
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, LAYOUT, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, LOG_BYTES_MAX, SHORT_LOGS, SHORTEST, Step};
-use crate::system::{GroupView, NodeView};
 
 scenarios! {
     defaults { nodes: NODES, layout: LAYOUT }

@@ -1,0 +1,10 @@
+//! Small tools that every layer of the harness uses. The lab calls them for each packet and file-system call, so
+//! development builds optimize them.
+
+pub mod latch;
+pub mod mask;
+pub mod node_id;
+pub mod rng;
+pub mod text;
+pub mod threads;
+pub mod units;

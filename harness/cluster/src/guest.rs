@@ -1,0 +1,112 @@
+//! *Guests*: a user's commands inside the nodes of a local cluster.
+//!
+//! A guest leads a session, by which the jobs of a shell are found too. It may have files open on a simulated disk, so it
+//! has to end before that is unmounted.
+
+use std::os::fd::OwnedFd;
+use std::process::{Child, ExitStatus};
+use std::sync::{Arc, Mutex};
+
+use anyhow::ensure;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, getsid};
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::Lock;
+use ordeal_lab::disk::Disk;
+use ordeal_lab::machine::{Entry, Stdin};
+use ordeal_lab::sandbox::command::{Launch, Session};
+
+use super::running::Slot;
+use super::{Cluster, NodeState, describe_state};
+
+/// Most servers listen only on the address of their node.
+const IP_VARIABLE: &str = "NODE_IP";
+
+/// A command that runs in a node. It dies with the thread that started it.
+#[derive(Debug)]
+pub struct Guest(Mutex<Child>);
+
+impl Guest {
+    /// Returns its exit status, if it has ended.
+    pub fn status(&self) -> std::io::Result<Option<ExitStatus>> {
+        self.0.locked().try_wait()
+    }
+
+    /// Kills it and the other processes of its session.
+    pub fn kill(&self) {
+        let mut child = self.0.locked();
+        // Until it is reaped, its pid cannot name another session.
+        if !matches!(child.try_wait(), Ok(None)) {
+            return;
+        }
+        let _exited = child.kill();
+        let session = Pid::from_raw(child.id().cast_signed());
+        for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
+            if let Ok(pid) = entry.file_name().to_string_lossy().parse().map(Pid::from_raw)
+                && getsid(Some(pid)) == Ok(session)
+            {
+                let _exited = kill(pid, Signal::SIGKILL);
+            }
+        }
+    }
+}
+
+impl Cluster {
+    /// Starts a command with the network, the files and the environment of a node, which may be down. With `has_terminal`,
+    /// the first of the standard streams is a new terminal for it to control.
+    pub fn start_guest(
+        &self,
+        node: NodeId,
+        words: &[String],
+        streams: [OwnedFd; 3],
+        has_terminal: bool,
+    ) -> anyhow::Result<Arc<Guest>> {
+        let slot = self.slot(node)?;
+        // In the middle of a power loss, the disk is not mounted.
+        let _no_fault = slot.action_lock.locked();
+        let state = self.state(node);
+        ensure!(
+            !matches!(state, NodeState::Paused { .. }),
+            "{node} cannot run it: {}",
+            describe_state(&state)
+        );
+        ensure!(!words.is_empty(), "there is no command");
+        let mut process = self.lifecycle().process_in(self, node, words)?;
+        if let Some(address) = self.address(node) {
+            process.set_variable(IP_VARIABLE, &address.ip().to_string());
+        }
+        let mut enters_container = false;
+        if let Some(container) = process.machine.as_mut().and_then(|machine| machine.container.as_mut()) {
+            // A node that is down has no container, so the guest gets its own, on the same files.
+            enters_container = matches!(state, NodeState::Up { .. });
+            container.entry = if enters_container { Entry::Exec } else { Entry::Beside };
+            container.may_finish = false;
+            container.stdin = if has_terminal { Stdin::Interactive } else { Stdin::Empty };
+            if has_terminal {
+                container.env.entry("TERM".to_owned()).or_insert("xterm".to_owned());
+            }
+        }
+        let namespace = self.lab.namespace(node);
+        let session = if has_terminal { Session::Terminal } else { Session::Plain };
+        let mut launch = Launch { session: Some(session), ..process.launch() };
+        if !enters_container {
+            launch.namespace = namespace.as_deref();
+            launch.disk = slot.disk.as_ref().map(Disk::socket);
+        }
+        let [stdin, stdout, stderr] = streams;
+        let child = launch.wrap(&process.command).stdin(stdin).stdout(stdout).stderr(stderr).spawn()?;
+        let guest = Arc::new(Guest(Mutex::new(child)));
+        let mut guests = slot.guests.locked();
+        guests.retain(|guest| guest.strong_count() > 0);
+        guests.push(Arc::downgrade(&guest));
+        Ok(guest)
+    }
+}
+
+impl Slot {
+    pub(super) fn kill_guests(&self) {
+        for guest in self.guests.locked().drain(..).filter_map(|guest| guest.upgrade()) {
+            guest.kill();
+        }
+    }
+}

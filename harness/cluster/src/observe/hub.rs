@@ -1,0 +1,495 @@
+//! Receives the events of a cluster, counts them by class, and fires traps.
+//!
+//! A trap on a file-system call holds the calling thread until the trap is dropped or the call is released, so a
+//! fault hits exactly that point. Other events have already happened when they arrive.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use ordeal_base::mask;
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::Lock;
+use ordeal_lab::disk::call::{CallKind, FileCall, FilePath, Side};
+use ordeal_output::secrets;
+
+use super::journal::Journal;
+use super::memory::{Class, Memory};
+use super::pattern::Seen;
+use super::{Kind, Pattern};
+
+/// A call is never held for longer, in case the fault itself waits for the node.
+const HOLD_TIME_MAX: Duration = Duration::from_secs(4);
+/// How often a held call checks whether its caller is being killed.
+const HOLD_INTERVAL: Duration = Duration::from_millis(5);
+/// How long a node may go on starting after it has opened its port, or after a trap has cut the wait for it short.
+const WARM_UP_NS: u64 = 3_000_000_000;
+/// While no trap is armed, only this many log lines a second are reduced to templates.
+const LINES_PER_SECOND_MAX: u64 = 5_000;
+
+/// The events of one cluster.
+pub struct Hub {
+    clock: Arc<dyn Fn() -> u64 + Send + Sync>,
+    state: Mutex<State>,
+    released: Condvar,
+    listener: OnceLock<Listener>,
+}
+
+/// Sees each call on both sides, before any trap does.
+pub type Listener = Box<dyn Fn(NodeId, Side, &FileCall) + Send + Sync>;
+
+/// An event that fired a trap.
+#[derive(Debug, Clone)]
+pub struct Hit {
+    pub node: NodeId,
+    /// Its kind and masked text.
+    pub pattern: Pattern,
+    pub is_starting: bool,
+    pub leads: Option<bool>,
+    pub at_ns: u64,
+}
+
+/// How far a node's start has got.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Phase {
+    #[default]
+    Ready,
+    Starting,
+    /// The outcome of this start decides something, so no trap may disturb it.
+    Guarded,
+}
+
+/// What becomes of a call that was held before it took effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    Proceed,
+    Fail(Errno),
+    /// The caller has been killed.
+    Abort,
+}
+
+/// Waits for an event. Dropping it releases the calls that it holds.
+pub struct Trap {
+    hub: Arc<Hub>,
+    id: u64,
+}
+
+type Filter = Box<dyn FnMut(&Seen<'_>) -> bool + Send>;
+
+#[derive(Default)]
+struct State {
+    /// The memory of earlier runs, and of this one.
+    earlier: Memory,
+    own: Memory,
+    /// The classes, pairs of calls and assertions that neither memory had.
+    novelty: u64,
+    situation: String,
+    journal: Journal,
+    nodes: BTreeMap<NodeId, Node>,
+    /// The nodes that have changed a file, apart from their starts.
+    writers: BTreeSet<NodeId>,
+    traps: BTreeMap<u64, Armed>,
+    holds: BTreeMap<u64, Hold>,
+    next_id: u64,
+    /// The current second, and its log lines.
+    lines: (u64, u64),
+}
+
+#[derive(Default)]
+struct Node {
+    /// Calls on the disk of a node that is not running are the harness's own.
+    is_running: bool,
+    phase: Phase,
+    /// Until when a node that is no longer waited for counts as starting, unless it answers earlier.
+    warming_until_ns: u64,
+    leads: Option<bool>,
+    last_call: u32,
+}
+
+struct Armed {
+    filter: Filter,
+    /// Whether it takes one hit from each node, rather than one in all.
+    gathers: bool,
+    hits: Vec<Hit>,
+}
+
+struct Hold {
+    node: NodeId,
+    trap: u64,
+    kind: Kind,
+    path: Arc<FilePath>,
+    release: Option<Release>,
+}
+
+impl Hub {
+    /// The phase of the first start of a cluster, and that of a node's later starts.
+    pub const BOOT: &str = "boot";
+    pub const START_UP: &str = "start-up";
+
+    pub fn new(clock: Arc<dyn Fn() -> u64 + Send + Sync>) -> Arc<Hub> {
+        let state = State { situation: Hub::BOOT.to_owned(), ..State::default() };
+        Arc::new(Hub { clock, state: Mutex::new(state), released: Condvar::new(), listener: OnceLock::new() })
+    }
+
+    /// Reports an event that is not a call or a log line.
+    pub fn event(&self, node: NodeId, kind: Kind, text: &str) {
+        let mut state = self.state.locked();
+        if kind == Kind::Ack {
+            state.nodes.entry(node).or_default().warming_until_ns = 0;
+        }
+        state.observe((self.clock)(), node, kind, &[text, text]);
+    }
+
+    pub fn started(&self, node: NodeId) {
+        self.state.locked().nodes.entry(node).or_default().is_running = true;
+        self.event(node, Kind::Start, "");
+    }
+
+    pub fn exited(&self, node: NodeId) {
+        let mut state = self.state.locked();
+        state.journal.add_exit((self.clock)(), node);
+        let node_state = state.nodes.entry(node).or_default();
+        *node_state =
+            Node { phase: node_state.phase, leads: node_state.leads.map(|_| false), ..Node::default() };
+    }
+
+    pub fn set_phase(&self, node: NodeId, phase: Phase) {
+        self.state.locked().nodes.entry(node).or_default().phase = phase;
+    }
+
+    /// Lets a node count as starting until it answers a probe or a write. Many servers listen before they recover.
+    pub fn await_answer(&self, node: NodeId) {
+        self.state.locked().nodes.entry(node).or_default().warming_until_ns = (self.clock)() + WARM_UP_NS;
+    }
+
+    pub fn is_starting(&self, node: NodeId) -> bool {
+        self.state.locked().nodes.get(&node).is_some_and(|node| node.is_starting((self.clock)()))
+    }
+
+    /// Reports the answer of a leader probe.
+    pub fn probed(&self, node: NodeId, leads: bool) {
+        let before = {
+            let mut state = self.state.locked();
+            let node_state = state.nodes.entry(node).or_default();
+            node_state.warming_until_ns = 0;
+            node_state.leads.replace(leads)
+        };
+        if leads && before != Some(true) {
+            self.event(node, Kind::Leader, "");
+        }
+    }
+
+    pub fn log(&self, node: NodeId, line: &str) {
+        let second = (self.clock)() / 1_000_000_000;
+        {
+            let mut state = self.state.locked();
+            state.lines = (second, if state.lines.0 == second { state.lines.1 + 1 } else { 1 });
+            if state.lines.1 > LINES_PER_SECOND_MAX && state.traps.is_empty() {
+                return;
+            }
+        }
+        let template = mask::template(&secrets::mask(line));
+        if !template.is_empty() {
+            self.state.locked().observe((self.clock)(), node, Kind::Log, &[line, &template]);
+        }
+    }
+
+    /// Reports that one of the system's own assertions has held.
+    pub fn reached(&self, assertion: String) {
+        let mut state = self.state.locked();
+        let is_known = state.earlier.assertions.contains(&assertion);
+        state.novelty += u64::from(state.own.assertions.insert(assertion) && !is_known);
+    }
+
+    pub fn listen(&self, listener: Listener) {
+        let _ = self.listener.set(listener);
+    }
+
+    /// Reports a call, and blocks while a trap holds it.
+    pub fn call(&self, node: NodeId, side: Side, call: &FileCall, is_killed: &dyn Fn() -> bool) -> Release {
+        self.listener.get().inspect(|listener| listener(node, side, call));
+        let (kind, from) = (Kind::Call(side, call.kind), call.from.as_ref().unwrap_or(&call.path));
+        let mut state = self.state.locked();
+        let texts = [&*call.path.raw, &call.path.masked, &from.raw, &from.masked];
+        let fired = state.observe((self.clock)(), node, kind, &texts);
+        // Another thread's sync of the same file would do the work of the one that is held.
+        let is_overtaken = |hold: &&Hold| {
+            (hold.node, hold.kind, &hold.path, hold.release) == (node, kind, &call.path, None)
+                && kind == Kind::Call(Side::Before, CallKind::Sync)
+        };
+        let Some(trap) = fired.or_else(|| Some(state.holds.values().find(is_overtaken)?.trap)) else {
+            return Release::Proceed;
+        };
+        let (id, deadline) = (state.new_id(), Instant::now() + HOLD_TIME_MAX);
+        state.holds.insert(id, Hold { node, trap, kind, path: Arc::clone(&call.path), release: None });
+        let release = loop {
+            match state.holds[&id].release {
+                Some(release) => break release,
+                None if is_killed() => break Release::Abort,
+                None if Instant::now() >= deadline => break Release::Proceed,
+                None => {}
+            }
+            state =
+                self.released.wait_timeout(state, HOLD_INTERVAL).unwrap_or_else(PoisonError::into_inner).0;
+        };
+        state.holds.remove(&id);
+        release
+    }
+
+    /// Arms a trap, which fires on the first event that `filter` accepts.
+    pub fn arm(self: &Arc<Self>, filter: impl FnMut(&Seen<'_>) -> bool + Send + 'static) -> Trap {
+        let mut state = self.state.locked();
+        let id = state.new_id();
+        state.traps.insert(id, Armed { filter: Box::new(filter), gathers: false, hits: Vec::new() });
+        Trap { hub: Arc::clone(self), id }
+    }
+
+    /// Returns the call at which a node is held.
+    pub fn held(&self, node: NodeId) -> Option<(Side, CallKind)> {
+        self.state.locked().holds.values().find_map(|hold| match hold.kind {
+            Kind::Call(side, call) if hold.node == node && hold.release.is_none() => Some((side, call)),
+            _ => None,
+        })
+    }
+
+    /// Releases the calls of a node, and returns whether any was held.
+    pub fn release(&self, node: NodeId, release: Release) -> bool {
+        self.release_where(|hold| hold.node == node, release)
+    }
+
+    /// Returns whether the start of a node should return at once, because a fault is due during a start.
+    pub fn interrupts_start(&self, node: NodeId) -> bool {
+        let is_starting =
+            self.state.locked().nodes.get(&node).is_some_and(|node| node.phase == Phase::Starting);
+        is_starting && self.is_start_struck()
+    }
+
+    /// Returns whether a trap has fired on a node that is starting.
+    pub fn is_start_struck(&self) -> bool {
+        self.state.locked().traps.values().flat_map(|trap| &trap.hits).any(|hit| hit.is_starting)
+    }
+
+    /// Names the phase to which later events are attributed.
+    pub fn set_situation(&self, situation: &str) {
+        situation.clone_into(&mut self.state.locked().situation);
+    }
+
+    pub fn remember(&self, earlier: Memory) {
+        self.state.locked().earlier = earlier;
+    }
+
+    /// Returns the memory of this run together with that of earlier ones.
+    pub fn memory(&self) -> Memory {
+        let (mut node_state, own) = {
+            let state = self.state.locked();
+            (state.earlier.clone(), state.own.clone())
+        };
+        node_state.add(&own);
+        node_state
+    }
+
+    /// Reads or changes the memory of this run.
+    pub fn with_own<T>(&self, work: impl FnOnce(&mut Memory) -> T) -> T {
+        work(&mut self.state.locked().own)
+    }
+
+    /// Counts a fault that hit a class.
+    pub fn struck(&self, class: &str, label: String) {
+        self.with_own(|own| own.class_mut(class).map(|class| *class.struck.entry(label).or_default() += 1));
+    }
+
+    /// Returns the number of classes, pairs of calls and assertions that were new when they were seen.
+    pub fn novelty(&self) -> u64 {
+        self.state.locked().novelty
+    }
+
+    /// Returns the nodes that have changed a file on their simulated disks while they served.
+    pub fn writers(&self) -> BTreeSet<NodeId> {
+        self.state.locked().writers.clone()
+    }
+
+    /// Forgets the writes of the cluster's first start.
+    pub fn forget_writers(&self) {
+        self.state.locked().writers.clear();
+    }
+
+    pub fn take_journal(&self) -> Vec<u8> {
+        std::mem::take(&mut self.state.locked().journal.bytes)
+    }
+
+    fn release_where(&self, selected: impl Fn(&Hold) -> bool, release: Release) -> bool {
+        let mut state = self.state.locked();
+        let holds = state.holds.values_mut().filter(|hold| hold.release.is_none() && selected(hold));
+        let count = holds.fold(0, |count, hold| {
+            hold.release = Some(release);
+            count + 1
+        });
+        self.released.notify_all();
+        count > 0
+    }
+}
+
+impl Node {
+    fn is_starting(&self, at_ns: u64) -> bool {
+        self.phase != Phase::Ready || at_ns < self.warming_until_ns
+    }
+}
+
+impl State {
+    /// Counts an event and offers it to the traps. Returns the one that it sprang.
+    fn observe(&mut self, at_ns: u64, node: NodeId, kind: Kind, texts: &[&str]) -> Option<u64> {
+        let node_state = self.nodes.get(&node).filter(|node| node.is_running)?;
+        let (phase, leads, is_starting) = (node_state.phase, node_state.leads, node_state.is_starting(at_ns));
+        let mut class = String::with_capacity(16 + texts[1].len());
+        write!(class, "{kind} {}", texts[1]).expect("a string takes any text");
+        let class = class.trim_end();
+        let seen = Seen { node, kind, class, texts, is_starting, leads };
+        if !matches!(kind, Kind::Call(Side::After, _)) {
+            self.count(at_ns, &seen);
+        }
+        if matches!(kind, Kind::Call(_, CallKind::Write | CallKind::Sync | CallKind::Rename)) && !is_starting
+        {
+            self.writers.insert(node);
+        }
+        let is_open = |trap: &Armed| {
+            trap.hits.is_empty() || (trap.gathers && trap.hits.iter().all(|hit| hit.node != node))
+        };
+        let mut fired = None;
+        for (&id, trap) in self.traps.iter_mut().filter(|(_, trap)| phase != Phase::Guarded && is_open(trap))
+        {
+            if (trap.filter)(&seen) {
+                let pattern = Pattern { kind, text: texts[1].to_owned() };
+                trap.hits.push(Hit { node, pattern, is_starting: seen.is_starting, leads, at_ns });
+                fired = fired.or(Some(id));
+            }
+        }
+        fired
+    }
+
+    fn count(&mut self, at_ns: u64, seen: &Seen<'_>) {
+        let is_restart = seen.is_starting && self.situation != Hub::BOOT;
+        let situation = if is_restart { Hub::START_UP } else { &self.situation };
+        let Some(class) = self.own.class_mut(seen.class) else { return };
+        match class.seen.get_mut(situation) {
+            Some(count) => *count += 1,
+            None => _ = class.seen.insert(situation.to_owned(), 1),
+        }
+        let n = Class::times_seen(class);
+        self.journal.add(at_ns, seen, n);
+        self.novelty += u64::from(n == 1 && self.earlier.class(seen.class).is_none());
+        if let (Kind::Call(..), Some(node)) = (seen.kind, self.nodes.get_mut(&seen.node)) {
+            let hash = crc32fast::hash(seen.class.as_bytes());
+            let pair = std::mem::replace(&mut node.last_call, hash).rotate_left(1) ^ hash;
+            self.novelty +=
+                u64::from(self.own.add_call_pair(pair) && !self.earlier.call_pairs.contains(&pair));
+        }
+    }
+
+    fn new_id(&mut self) -> u64 {
+        self.next_id += 1;
+        self.next_id
+    }
+}
+
+impl Hit {
+    /// Returns the start of its labels in [`Class::struck`], such as `start-up before`.
+    pub fn moment(kind: Kind, is_starting: bool) -> String {
+        format!("{}{}", if is_starting { "start-up " } else { "" }, kind.preposition())
+    }
+}
+
+impl Trap {
+    /// Returns the events that fired it, in order.
+    pub fn hits(&self) -> Vec<Hit> {
+        self.hub.state.locked().traps[&self.id].hits.clone()
+    }
+
+    /// Lets the other nodes run into the same class of event, and holds their calls too.
+    pub fn gather(&self, pattern: Pattern) {
+        let mut state = self.hub.state.locked();
+        let trap = state.traps.get_mut(&self.id).expect("a trap is armed until it is dropped");
+        trap.filter = Box::new(move |seen| seen.kind == pattern.kind && seen.texts[1] == pattern.text);
+        trap.gathers = true;
+    }
+}
+
+impl Drop for Trap {
+    fn drop(&mut self) {
+        self.hub.state.locked().traps.remove(&self.id);
+        self.hub.release_where(|hold| hold.trap == self.id, Release::Proceed);
+    }
+}
+
+impl std::fmt::Debug for Trap {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "trap {}", self.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: NodeId = NodeId(1);
+
+    fn hub() -> Arc<Hub> {
+        let hub = Hub::new(Arc::new(|| 0));
+        hub.started(NODE);
+        hub
+    }
+
+    fn sync(hub: &Hub, node: NodeId, path: &str) -> Release {
+        let call = FileCall { kind: CallKind::Sync, path: FilePath::new(path.to_owned()), from: None };
+        hub.call(node, Side::Before, &call, &|| false)
+    }
+
+    #[test]
+    fn a_trap_holds_one_call_until_it_is_released() {
+        let hub = hub();
+        let trap = hub.arm(|seen| seen.class == "sync wal/#.log");
+        assert_eq!(sync(&hub, NODE, "meta"), Release::Proceed);
+        assert_eq!(sync(&hub, NodeId(2), "wal/1.log"), Release::Proceed, "n2 is not running");
+        std::thread::scope(|scope| {
+            let held = scope.spawn(|| sync(&hub, NODE, "wal/7.log"));
+            while hub.held(NODE).is_none() {
+                std::thread::yield_now();
+            }
+            assert_eq!(sync(&hub, NODE, "wal/8.log"), Release::Proceed, "the trap has sprung");
+            assert_eq!(trap.hits()[0].pattern.to_string(), "before sync \"wal/#.log\"");
+            assert!(hub.release(NODE, Release::Fail(Errno::EIO)));
+            drop(trap);
+            assert_eq!(held.join().unwrap(), Release::Fail(Errno::EIO));
+        });
+        assert_eq!(hub.memory().class("sync wal/#.log").map(Class::times_seen), Some(2));
+    }
+
+    #[test]
+    fn only_what_no_run_has_seen_is_new() {
+        let (first, second) = (hub(), hub());
+        first.log(NODE, "sent 7 bytes");
+        first.reached("retried".to_owned());
+        second.remember(first.memory());
+        let before = second.novelty();
+        second.log(NODE, "sent 8 bytes");
+        assert_eq!(second.novelty(), before);
+        second.log(NODE, "lost 8 bytes");
+        assert_eq!(second.novelty(), before + 1);
+        ["retried", "timed out", "timed out"].iter().for_each(|name| second.reached((*name).to_owned()));
+        assert_eq!(second.novelty(), before + 2);
+    }
+
+    #[test]
+    fn the_journal_stays_within_its_limit_and_keeps_a_late_rare_event() {
+        let clock = std::sync::atomic::AtomicU64::new(0);
+        let hub = Hub::new(Arc::new(move || clock.fetch_add(1 << 30, std::sync::atomic::Ordering::Relaxed)));
+        hub.started(NODE);
+        let text = "x".repeat(400);
+        (0..15_000).for_each(|_| hub.event(NODE, Kind::Connect, &text));
+        hub.log(NODE, "rare");
+        let journal = String::from_utf8(hub.take_journal()).unwrap();
+        assert!((8 << 20..9 << 20).contains(&journal.len()), "{}", journal.len());
+        assert!(journal.ends_with("\"class\":\"log rare\",\"n\":1,\"text\":\"rare\"}\n"));
+    }
+}

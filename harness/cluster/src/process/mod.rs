@@ -1,0 +1,794 @@
+//! Supervises the processes of one node and records whether their exit was expected or a crash.
+//!
+//! A node lives and dies as a unit: when one of the processes that the harness started exits, the rest are
+//! killed. Only a fault can take one away and bring it back (`single`).
+
+mod single;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead, BufReader, Read};
+use std::net::SocketAddr;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, ExitStatus};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill, killpg};
+use nix::unistd::Pid;
+use ordeal_base::node_id::NodeId;
+use ordeal_base::text::{printable, quote_tail};
+use ordeal_base::threads::Lock;
+use ordeal_lab::router::{Router, Supervisor};
+use ordeal_lab::tracer::{Tracer, has_exited};
+use ordeal_system::{FatalSignal, System};
+
+use super::crash::{CORRUPTION_REPORT, Crash};
+use super::log::NodeLog;
+use super::log_files::LogFiles;
+use super::proof::{self, Threads};
+use super::tree::ProcessTree;
+use super::{NodeState, describe_state};
+use crate::observe::Hub;
+
+/// How long to wait for a dead node's pipes to drain. Only a surviving child can hold them open.
+const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
+/// How often the wait for a ready line checks whether a fault is due.
+const TRAP_INTERVAL: Duration = Duration::from_millis(2);
+/// How often log files are read, which is the precision of their stamps.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
+/// Longer lines of output are split.
+const LINE_BYTES_MAX: u64 = 64 * 1024;
+/// How long a process may take to exit after a SIGKILL or after closing its stdout.
+const END_TIME_MAX: Duration = Duration::from_secs(4);
+/// How long a process may take to stop or continue. A thread finishes its disk write first.
+const STOP_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long after a disk or resource fault the exit of an external system, or of a node that is starting, is still
+/// attributed to the fault.
+const ATTRIBUTION_WINDOW: Duration = Duration::from_secs(10);
+/// The same in multiples of the first start, if that is longer.
+const ATTRIBUTION_STARTS: u32 = 4;
+/// How long any node may take for an exit that it began just before a fault ended.
+const EXIT_LAG_MAX: Duration = Duration::from_secs(2);
+
+/// The supervisor of a node.
+pub(super) struct Process {
+    node: NodeId,
+    system: Arc<dyn System>,
+    hub: Arc<Hub>,
+    /// Present for external systems. Other nodes are one process group.
+    tree: Option<ProcessTree>,
+    log: Mutex<NodeLog>,
+    life: Mutex<Life>,
+    changed: Condvar,
+    /// Present once its threads are stalled.
+    pub(super) tracer: OnceLock<Arc<Tracer>>,
+}
+
+struct Life {
+    state: NodeState,
+    /// Counts the node's starts.
+    generation: u64,
+    /// Unexpected exits, oldest first.
+    crashes: Vec<Crash>,
+    /// How long each of the latest starts lasted, as far back as all of them ended in a crash.
+    crashed_after: Vec<Duration>,
+    /// How long the latest start lasted that has ended, if the node exited by itself and that was no crash.
+    exited_after: Duration,
+    /// Whether an external system's files were corrupted. It may then stop or refuse to start at any time.
+    corrupted: bool,
+    /// Whether its files are on a simulated disk, and only the node itself has ever changed them.
+    has_intact_files: bool,
+    /// How long after a fault its exit is still attributed to that fault.
+    attribution_window: Duration,
+    /// An allowance that applies from the next start.
+    next_allowance: Option<ExitAllowance>,
+    current: Incarnation,
+}
+
+/// State that is reset at each start.
+#[derive(Default)]
+struct Incarnation {
+    /// The processes that the harness started, the main one first.
+    roots: Vec<i32>,
+    /// The same until they are reaped, unless a router has them.
+    children: Vec<Child>,
+    /// Present until one of them has exited.
+    watchers: Option<Watchers>,
+    halted: Option<single::Halted>,
+    /// Those that a fault has killed on their own.
+    ignored_exits: BTreeSet<i32>,
+    /// The processes that were sent SIGKILL.
+    killed: BTreeSet<i32>,
+    /// The signal with which the harness asked the node to exit.
+    requested_signal: Option<Signal>,
+    allowances: BTreeSet<ExitAllowance>,
+    /// When each earlier allowance was withdrawn.
+    withdrawn: BTreeMap<ExitAllowance, Instant>,
+    allowed_until: Option<Instant>,
+    /// Whether the node may exit with an error code instead of becoming ready.
+    may_refuse: bool,
+    /// Whether the node exited because of an injected fault.
+    failed_stop: bool,
+    /// The position of its crash among the node's, and whether a crash pattern gave the cause.
+    crash: Option<usize>,
+    matched_pattern: bool,
+    /// Whether it was killed because it never became ready.
+    hung: bool,
+    started: Option<Instant>,
+    ended: Option<ExitStatus>,
+}
+
+/// The channels on which the threads that watch a node's processes report.
+#[derive(Clone)]
+struct Watchers {
+    /// The lines of stdout.
+    lines: mpsc::Sender<String>,
+    /// Nothing is ever sent: it closes when all pipes have.
+    open: mpsc::Sender<()>,
+    /// The pid of a process that has exited.
+    exited: mpsc::Sender<i32>,
+}
+
+/// An injected fault that allows a node to exit. An external system may also abort; other nodes must use
+/// an exit code, since an abort means a panic. No fault excuses a [`FatalSignal`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ExitAllowance {
+    /// Its disk fails or is full.
+    Disk,
+    /// It is out of memory or descriptors. This also allows an abort.
+    Resources,
+    /// A sync or another call has failed. The node may notice that at any time until it restarts.
+    FailedSync,
+    /// It was removed from the cluster, or runs on outdated files. It is not restarted if it exits.
+    Discarded,
+    /// No fault: the system relies on a service manager to start it again.
+    Restarts,
+}
+
+impl Process {
+    pub(super) fn new(
+        node: NodeId,
+        log: NodeLog,
+        system: Arc<dyn System>,
+        hub: Arc<Hub>,
+        tree: Option<ProcessTree>,
+    ) -> Arc<Process> {
+        let life = Mutex::new(Life {
+            state: NodeState::Down,
+            generation: 0,
+            crashes: Vec::new(),
+            crashed_after: Vec::new(),
+            exited_after: Duration::ZERO,
+            corrupted: false,
+            has_intact_files: false,
+            attribution_window: ATTRIBUTION_WINDOW,
+            next_allowance: None,
+            current: Incarnation::default(),
+        });
+        Arc::new(Process {
+            node,
+            system,
+            hub,
+            tree,
+            log: Mutex::new(log),
+            life,
+            changed: Condvar::new(),
+            tracer: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn crashes(&self) -> Vec<Crash> {
+        self.life.locked().crashes.clone()
+    }
+
+    /// Returns how long each of its latest starts lasted, as far back as all of them ended in a crash.
+    pub(super) fn crashed_after(&self) -> Vec<Duration> {
+        self.life.locked().crashed_after.clone()
+    }
+
+    /// Returns whether it has been running for `least`, and for clearly longer than the last start, if that failed.
+    pub(super) fn has_stayed_up(&self, least: Duration) -> bool {
+        let life = self.life.locked();
+        let needed = least.max((2 * life.exited_after).min(life.exited_after + least));
+        life.current.ended.is_none() && life.current.started.is_some_and(|at| at.elapsed() >= needed)
+    }
+
+    /// Returns whether it was killed because it never became ready.
+    pub(super) fn has_hung(&self) -> bool {
+        self.life.locked().current.hung
+    }
+
+    /// Returns whether it was removed from the cluster, or runs on outdated files.
+    pub(super) fn is_discarded(&self) -> bool {
+        self.life.locked().current.allowances.contains(&ExitAllowance::Discarded)
+    }
+
+    pub(super) fn state(&self) -> NodeState {
+        self.life.locked().state.clone()
+    }
+
+    /// Returns the main pid, or an error unless the node is up.
+    pub(super) fn running_pid(&self) -> anyhow::Result<i32> {
+        match self.state() {
+            NodeState::Up { pid } => Ok(pid),
+            state => bail!("it is not running: {}", describe_state(&state)),
+        }
+    }
+
+    /// Starts the node by consuming `spawns`, and returns the main pid and the lines of stdout. `on_end` runs
+    /// when the node has exited, before its state changes. New lines in `files` count as its output.
+    pub(super) fn start(
+        self: &Arc<Self>,
+        mut spawns: impl Iterator<Item = anyhow::Result<Child>>,
+        may_refuse: bool,
+        mut files: Option<LogFiles>,
+        on_end: impl FnOnce() + Send + 'static,
+    ) -> anyhow::Result<(i32, mpsc::Receiver<String>)> {
+        let mut life = self.stopped_life()?;
+        self.hub.started(self.node);
+        files.iter_mut().for_each(LogFiles::skip_to_end);
+        let ((lines, stdout), (open, drained), (exited, exits)) =
+            (mpsc::channel(), mpsc::channel(), mpsc::channel());
+        let (mut children, watchers) = (Vec::<Child>::new(), Watchers { lines, open, exited });
+        let spawned = spawns.try_for_each(|child| {
+            let index = children.len();
+            children.push(child?);
+            if index == 0 {
+                let _ = self.log.locked().begin(&format!("{} starts as pid {}", self.node, children[0].id()));
+            }
+            self.watch(&mut children[index], &watchers)
+        });
+        if let Err(error) = spawned {
+            children.iter_mut().for_each(|child| _ = child.kill().and_then(|()| child.wait()));
+            self.hub.exited(self.node);
+            return Err(error);
+        }
+        let roots: Vec<i32> = children.iter().map(|child| child.id().cast_signed()).collect();
+        let pid = roots[0];
+        life.begin(roots, may_refuse);
+        (life.current.children, life.current.watchers) = (children, Some(watchers.clone()));
+        let (this, (running, stopped)) = (Arc::clone(self), mpsc::channel());
+        if let Some(files) = files {
+            self.follow(files, stopped, watchers.open)?;
+        }
+        self.thread("reap", move || {
+            let first = this.await_exit(&exits);
+            drop(running);
+            let _ = drained.recv_timeout(DRAIN_TIME_MAX);
+            on_end();
+            this.reap(None, first);
+        })?;
+        Ok((pid, stdout))
+    }
+
+    /// Starts the node and hands it to a router, which reads its output and notices its exit.
+    pub(super) fn start_routed(
+        self: &Arc<Self>,
+        spawn: impl FnOnce() -> anyhow::Result<Child>,
+        router: &Router,
+    ) -> anyhow::Result<()> {
+        let (mut life, child) = (self.stopped_life()?, spawn()?);
+        let _ = self.log.locked().begin(&format!("{} starts as pid {}", self.node, child.id()));
+        life.begin(vec![child.id().cast_signed()], false);
+        self.hub.started(self.node);
+        router.attach(self.node, child, Arc::<Process>::clone(self));
+        Ok(())
+    }
+
+    /// Waits for the node's ready line and returns its address, or `None` if a fault is due first. A node that
+    /// hangs is killed and has crashed.
+    pub(super) fn await_ready_line(
+        &self,
+        stdout: &mpsc::Receiver<String>,
+        timeout: Duration,
+    ) -> anyhow::Result<Option<SocketAddr>> {
+        let deadline = Instant::now() + timeout;
+        let ended = loop {
+            if self.hub.interrupts_start(self.node) {
+                self.hub.await_answer(self.node);
+                return Ok(None);
+            }
+            match stdout.recv_timeout(TRAP_INTERVAL) {
+                _ if Instant::now() >= deadline => break None,
+                Ok(line) => {
+                    if let Some(address) = self.system.ready(&line) {
+                        self.life.locked().current.may_refuse = false;
+                        return Ok(Some(address));
+                    }
+                }
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+                Err(mpsc::RecvTimeoutError::Disconnected) => break self.wait_for_end(END_TIME_MAX),
+            }
+        };
+        if let Some(status) = ended {
+            bail!("it exited during start-up: {}{}", describe(status), self.last_error());
+        }
+        let _ = self.end(Signal::SIGKILL, END_TIME_MAX);
+        let cause = format!("killed, because it was not ready within {timeout:?}");
+        {
+            let mut life = self.life.locked();
+            life.current.hung = true;
+            life.crash(self.node, &cause);
+        }
+        bail!("{cause}{}", self.last_error())
+    }
+
+    /// Signals all processes of the node and returns the main pid.
+    pub(super) fn signal(&self, signal: Signal) -> anyhow::Result<i32> {
+        let pid = self.signal_locked(&mut self.life.locked(), signal)?;
+        if signal == Signal::SIGSTOP {
+            self.interrupt_tracer();
+        }
+        Ok(pid)
+    }
+
+    /// Sends a signal that should end the node, and waits for the exit.
+    pub(super) fn end(&self, signal: Signal, timeout: Duration) -> Option<ExitStatus> {
+        let mut life = self.life.locked();
+        // An external system's shutdown that has to be forced is still a shutdown.
+        if self.tree.is_none() || life.current.requested_signal.is_none() {
+            life.current.requested_signal = Some(signal);
+        }
+        if self.signal_locked(&mut life, signal).is_err() {
+            return life.current.ended;
+        }
+        self.ended(life, timeout)
+    }
+
+    /// Sends each process that the harness started its stop signal, and returns the main pid if the node was running.
+    /// As with `docker stop`, they must pass it on to their children themselves.
+    pub(super) fn request_stop(&self, signals: &[Signal]) -> Option<i32> {
+        let mut life = self.life.locked();
+        let NodeState::Up { pid } = life.state else { return None };
+        life.current.requested_signal = Some(Signal::SIGTERM);
+        for (index, &root) in life.current.roots.iter().enumerate() {
+            // It may have just exited.
+            let _ = kill(Pid::from_raw(root), signals.get(index).copied().unwrap_or(Signal::SIGTERM));
+        }
+        Some(pid)
+    }
+
+    pub(super) fn wait_for_end(&self, timeout: Duration) -> Option<ExitStatus> {
+        self.ended(self.life.locked(), timeout)
+    }
+
+    /// Returns all processes of the node.
+    pub(super) fn pids(&self) -> BTreeSet<i32> {
+        let roots = self.life.locked().current.roots.clone();
+        self.tree.as_ref().map_or_else(|| roots.iter().copied().collect(), |tree| tree.members(&roots))
+    }
+
+    /// Like [`pids`](Self::pids), but without the descendants of other children of the harness.
+    pub(super) fn own_pids(&self) -> BTreeSet<i32> {
+        let roots = self.life.locked().current.roots.clone();
+        let harness = std::process::id().cast_signed();
+        let is_own = |pid: &i32| {
+            let mut ancestors = std::iter::successors(Some(*pid), |&pid| proof::parent(pid));
+            !roots.is_empty() && ancestors.find(|it| roots.contains(it) || *it == harness) != Some(harness)
+        };
+        self.pids().into_iter().filter(is_own).collect()
+    }
+
+    /// Waits until every thread has obeyed a SIGSTOP, and describes the evidence.
+    pub(super) fn verify_stopped(&self) -> anyhow::Result<String> {
+        self.await_tracer();
+        self.await_threads(Signal::SIGSTOP, Threads::are_paused).map(|threads| threads.to_string())
+    }
+
+    /// Waits until every thread has obeyed a SIGCONT, and describes the evidence.
+    pub(super) fn verify_running(&self) -> anyhow::Result<String> {
+        match self.await_threads(Signal::SIGCONT, |threads| threads.stopped == 0) {
+            Ok(Threads { all, .. }) => Ok(format!("none of {all} threads is in state T")),
+            Err(_) if proof::threads(self.pids()).is_none() => Ok("it continued and exited".to_owned()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Allows the node to exit.
+    pub(super) fn allow_exit(&self, allowance: ExitAllowance) {
+        self.life.locked().current.allowances.insert(allowance);
+    }
+
+    /// Withdraws an allowance. An exit that is earlier, or under way, stays allowed.
+    pub(super) fn withdraw_allowance(&self, allowance: ExitAllowance) {
+        // A start that has failed may not have ended yet.
+        let may_exit_late = self.tree.is_some() || self.hub.is_starting(self.node);
+        let mut life = self.life.locked();
+        if !life.current.allowances.remove(&allowance) {
+            return;
+        }
+        life.current.withdrawn.insert(allowance, Instant::now());
+        if may_exit_late {
+            life.current.allowed_until = Some(Instant::now() + life.attribution_window);
+        }
+    }
+
+    /// Withdraws [`ExitAllowance::Restarts`], with no time of grace.
+    pub(super) fn expect_to_stay(&self) {
+        self.life.locked().current.allowances.remove(&ExitAllowance::Restarts);
+    }
+
+    /// A server that starts slowly also shuts down slowly.
+    pub(super) fn scale_attribution(&self, start_time: Duration) {
+        self.life.locked().attribution_window = ATTRIBUTION_WINDOW.max(ATTRIBUTION_STARTS * start_time);
+    }
+
+    /// Keeps attributing an exit to a fault that has just ended, if there is one.
+    pub(super) fn extend_attribution(&self) {
+        let (mut life, now) = (self.life.locked(), Instant::now());
+        if life.current.allowed_until.is_some_and(|until| now < until) {
+            life.current.allowed_until = life.current.allowed_until.max(Some(now + ATTRIBUTION_WINDOW));
+        }
+    }
+
+    /// Allows the node to exit from the moment that it is next started.
+    pub(super) fn allow_exit_after_next_start(&self, allowance: ExitAllowance) {
+        self.life.locked().next_allowance = Some(allowance);
+    }
+
+    pub(super) fn set_corrupted(&self, corrupted: bool) {
+        self.life.locked().corrupted = corrupted;
+    }
+
+    pub(super) fn set_intact_files(&self, are_intact: bool) {
+        self.life.locked().has_intact_files = are_intact;
+    }
+
+    pub(super) fn is_corrupted(&self) -> bool {
+        self.life.locked().corrupted
+    }
+
+    /// Returns whether an injected fault allows the node to exit now.
+    pub(super) fn is_exit_allowed(&self) -> bool {
+        self.life.locked().is_exit_allowed()
+    }
+
+    /// Returns whether the node is down because it exited over an injected fault.
+    pub(super) fn has_failed_stop(&self) -> bool {
+        self.life.locked().current.failed_stop
+    }
+
+    /// Returns whether the node exited over a fault that has since been cleared, so that nothing will restart
+    /// it.
+    pub(super) fn has_failed_late(&self) -> bool {
+        let current = &self.life.locked().current;
+        current.failed_stop
+            && current
+                .allowances
+                .iter()
+                .all(|it| matches!(it, ExitAllowance::FailedSync | ExitAllowance::Restarts))
+    }
+
+    pub(super) fn set_paused(&self, paused: bool) {
+        let mut life = self.life.locked();
+        if let NodeState::Up { pid } | NodeState::Paused { pid } = life.state {
+            life.state = if paused { NodeState::Paused { pid } } else { NodeState::Up { pid } };
+        }
+    }
+
+    /// Returns the node's output since its last start.
+    pub(super) fn output(&self) -> String {
+        self.log.locked().since_start()
+    }
+
+    /// Returns the end of the node's output, to be appended to an error message. A headline shows only the last
+    /// line, so that sums up a stack trace.
+    pub(super) fn log_tail(&self) -> String {
+        let log = self.log.locked();
+        let mut lines = log.tail();
+        lines.extend(log.trace());
+        quote_tail(&lines.join("\n"))
+    }
+
+    /// Like `log_tail`, but shorter: the summary of a stack trace, or the lines from the last `error:` on.
+    fn last_error(&self) -> String {
+        if let Some(trace) = self.log.locked().trace() {
+            return quote_tail(&trace);
+        }
+        let lines = self.log.locked().tail();
+        let error = lines.iter().rposition(|line| line.starts_with("error:"));
+        quote_tail(&lines[error.unwrap_or(lines.len().saturating_sub(3))..].join("\n"))
+    }
+
+    /// Holding the lock keeps the processes from being reaped, and thus their pids from being reused.
+    fn signal_locked(&self, life: &mut Life, signal: Signal) -> anyhow::Result<i32> {
+        let pid = match &life.state {
+            NodeState::Up { pid } | NodeState::Paused { pid } => *pid,
+            NodeState::Down => bail!("{} is down", self.node),
+            NodeState::Crashed { how: cause, .. } => bail!("{} has crashed: {cause}", self.node),
+        };
+        // On SIGTERM, a server shuts its children down itself.
+        if let Some(tree) = self.tree.as_ref().filter(|_| signal != Signal::SIGTERM) {
+            let signalled = tree.signal(&life.current.roots, signal);
+            if signal == Signal::SIGKILL {
+                life.current.killed.extend(signalled);
+            }
+            return Ok(pid);
+        }
+        for &root in &life.current.roots {
+            match killpg(Pid::from_raw(root), signal) {
+                // The process has just exited.
+                Ok(()) | Err(Errno::ESRCH) => {}
+                Err(error) => return Err(error).with_context(|| format!("send {signal} to pid {root}")),
+            }
+        }
+        Ok(pid)
+    }
+
+    /// A thread that the tracer holds would not notice a SIGSTOP.
+    fn interrupt_tracer(&self) {
+        self.tracer.get().into_iter().for_each(|tracer| tracer.interrupt());
+    }
+
+    /// Removing breakpoints takes time, which must not count against the node.
+    fn await_tracer(&self) {
+        self.tracer.get().into_iter().for_each(|tracer| tracer.await_release());
+    }
+
+    fn await_threads(&self, signal: Signal, is_done: fn(Threads) -> bool) -> anyhow::Result<Threads> {
+        let poll = || {
+            let threads = proof::threads(self.pids());
+            if self.tree.is_some() && !threads.is_none_or(is_done) {
+                // A child that was being forked has missed the signal.
+                let _ = self.signal(signal);
+            }
+            threads
+        };
+        let (threads, done) = proof::until(STOP_TIME_MAX, poll, |threads| threads.is_none_or(is_done));
+        let threads = threads.context("it has exited")?;
+        ensure!(done, "after {signal}, {threads}");
+        Ok(threads)
+    }
+
+    fn ended(&self, life: MutexGuard<'_, Life>, timeout: Duration) -> Option<ExitStatus> {
+        let generation = life.generation;
+        let running = |life: &mut Life| life.generation == generation && life.current.ended.is_none();
+        let (life, _) =
+            self.changed.wait_timeout_while(life, timeout, running).unwrap_or_else(PoisonError::into_inner);
+        life.current.ended
+    }
+
+    /// Copies the output of a new process, and reports its exit without reaping it.
+    fn watch(self: &Arc<Self>, child: &mut Child, watchers: &Watchers) -> anyhow::Result<()> {
+        let (pid, Watchers { lines, open, exited }) =
+            (Pid::from_raw(child.id().cast_signed()), watchers.clone());
+        self.copy(child.stdout.take().context("stdout is not piped")?, open.clone(), Some(lines))?;
+        self.copy(child.stderr.take().context("stderr is not piped")?, open, None)?;
+        self.thread("wait", move || {
+            while !has_exited(pid.as_raw(), true) {
+                std::thread::sleep(TRAP_INTERVAL);
+            }
+            let _ = exited.send(pid.as_raw());
+        })
+    }
+
+    /// Copies a pipe to the log, and to `lines`, in the background. Drops `open` at the end of the pipe.
+    fn copy(
+        self: &Arc<Self>,
+        pipe: impl Read + Send + 'static,
+        open: mpsc::Sender<()>,
+        lines: Option<mpsc::Sender<String>>,
+    ) -> anyhow::Result<()> {
+        let this = Arc::clone(self);
+        self.thread("log", move || {
+            let mut pipe = BufReader::new(pipe);
+            let mut line = Vec::new();
+            while pipe.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|count| count > 0)
+            {
+                this.take_line(&line);
+                if let Some(lines) = &lines {
+                    // The receiver is dropped once the node is ready.
+                    let _ = lines.send(String::from_utf8_lossy(&line).trim_end().to_owned());
+                }
+                line.clear();
+            }
+            drop(open);
+        })
+    }
+
+    /// Copies new lines of log files to the log, until `stopped` closes. Then it drops `open`.
+    fn follow(
+        self: &Arc<Self>,
+        mut files: LogFiles,
+        stopped: mpsc::Receiver<()>,
+        open: mpsc::Sender<()>,
+    ) -> anyhow::Result<()> {
+        let this = Arc::clone(self);
+        self.thread("follow", move || {
+            while stopped.recv_timeout(FOLLOW_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+                files.poll(false, |line| this.take_line(line));
+            }
+            files.poll(true, |line| this.take_line(line));
+            drop(open);
+        })
+    }
+
+    fn take_line(&self, line: &[u8]) {
+        // Keep reading even if the log cannot be written, or the node would block.
+        let _ = self.log.locked().add(line);
+        let text = String::from_utf8_lossy(line);
+        self.hub.log(self.node, text.trim_end());
+        self.check_crash_patterns(text.trim_end());
+    }
+
+    fn check_crash_patterns(&self, line: &str) {
+        if self.system.is_corruption_line(line) {
+            let mut life = self.life.locked();
+            if std::mem::take(&mut life.has_intact_files) {
+                life.crashes.push(Crash::new(self.node, format!("{CORRUPTION_REPORT}: {}", printable(line))));
+            }
+        }
+        if self.system.is_crash_line(line) {
+            let mut life = self.life.locked();
+            let is_stopping = life.current.requested_signal == Some(Signal::SIGTERM);
+            if !life.is_exit_allowed() && !is_stopping && life.current.crash.is_none() {
+                life.current.matched_pattern = true;
+                life.crash(self.node, &format!("its log matches a crash pattern: {}", printable(line)));
+            }
+        }
+        if let Some(signal) = FatalSignal::of_line(line).filter(|signal| !self.accepts(*signal)) {
+            self.life.locked().crash(self.node, &format!("its log reports {signal}")).signal = Some(signal);
+        }
+    }
+
+    fn accepts(&self, signal: FatalSignal) -> bool {
+        self.system.capabilities().accepted_signals.contains(&signal)
+    }
+
+    /// Waits until one process exits, kills the others, and returns the index of the first.
+    fn await_exit(&self, exits: &mpsc::Receiver<i32>) -> usize {
+        let first = exits.iter().find_map(|pid| {
+            let current = &mut self.life.locked().current;
+            let is_awaited = |root: &i32| *root == pid && !current.ignored_exits.contains(root);
+            let index = current.roots.iter().position(is_awaited)?;
+            current.watchers = None;
+            Some(index)
+        });
+        let first = first.unwrap_or(0);
+        let Some(tree) = &self.tree else { return first };
+        if self.life.locked().current.requested_signal == Some(Signal::SIGTERM) {
+            exits.iter().for_each(drop);
+        }
+        let (roots, killed) = {
+            let current = &self.life.locked().current;
+            (current.roots.clone(), current.killed.clone())
+        };
+        tree.destroy(&roots, killed, END_TIME_MAX);
+        first
+    }
+
+    /// Reaps the children, or the one that a router had, and classifies the exit of the one at index `first`.
+    fn reap(&self, routed: Option<Child>, first: usize) {
+        let mut life = self.life.locked();
+        let mut children = Vec::from_iter(life.current.children.drain(..).chain(routed));
+        let statuses: Vec<_> = children.iter_mut().map(|child| child.wait().ok()).collect();
+        let status = statuses[first];
+        let cause = status.map_or_else(|| "unknown exit status".to_owned(), describe);
+        self.note(&format!("has ended: {cause}"));
+        let was_starting = self.hub.is_starting(self.node);
+        self.hub.exited(self.node);
+        life.current.roots.clear();
+        life.current.ended = status.or(Some(ExitStatus::from_raw(0)));
+        let is_external = self.tree.is_some();
+        let exited_on = |signal| status.is_some_and(|status| results_from(signal, status));
+        let explains_exit = |signal| exited_on(signal) || (is_external && signal == Signal::SIGTERM);
+        let is_requested = life.current.requested_signal.is_some_and(explains_exit);
+        let may_abort = is_external || life.current.allowances_now().any(|it| it == ExitAllowance::Resources);
+        let has_code = status.is_some_and(|status| status.code().is_some());
+        let mut signals = statuses.iter().flatten().filter_map(|status| FatalSignal::of_status(*status));
+        let signal = signals.find(|signal| !self.accepts(*signal));
+        let is_excused = life.is_exit_allowed() && (has_code || may_abort) && life.current.crash.is_none();
+        if signal.is_none() && (is_requested || is_excused) {
+            life.current.failed_stop = !is_requested && !life.current.may_refuse && !life.corrupted;
+            life.crashed_after.clear();
+            let uptime = life.current.started.map(|at| at.elapsed());
+            life.exited_after = uptime.filter(|_| life.current.failed_stop).unwrap_or_default();
+            life.state = NodeState::Down;
+        } else {
+            let Incarnation { crash: logged, matched_pattern, started, .. } = life.current;
+            // A line from long ago does not explain this exit.
+            let logged = logged.filter(|&at| life.crashes[at].at.elapsed() < ATTRIBUTION_WINDOW);
+            life.current.crash = logged;
+            let crash = life.crash(self.node, &cause);
+            crash.is_clean = logged.is_none() && (exited_on(Signal::SIGTERM) || exited_on(Signal::SIGINT));
+            (crash.signal, crash.last_lines) = (crash.signal.or(signal), self.log.locked().tail());
+            crash.set_output(&self.log.locked().since_start());
+            crash.was_starting = was_starting;
+            if !matched_pattern {
+                crash.cause.clone_from(&cause);
+            }
+            life.crashed_after.extend(started.map(|at| at.elapsed()));
+            life.state = NodeState::Crashed { how: cause, stderr_tail: self.log.locked().tail() };
+        }
+        self.changed.notify_all();
+    }
+
+    /// Writes a marker line into the log. `event` follows the node's name.
+    pub(super) fn note(&self, event: &str) {
+        let _ = self.log.locked().note(&format!("{} {event}", self.node));
+    }
+
+    pub(super) fn thread(&self, role: &str, work: impl FnOnce() + Send + 'static) -> anyhow::Result<()> {
+        std::thread::Builder::new().name(format!("{role} {}", self.node)).spawn(work)?;
+        Ok(())
+    }
+
+    fn stopped_life(&self) -> anyhow::Result<MutexGuard<'_, Life>> {
+        let life = self.life.locked();
+        if let NodeState::Up { pid } | NodeState::Paused { pid } = life.state {
+            bail!("it runs already, as pid {pid}");
+        }
+        Ok(life)
+    }
+}
+
+impl Supervisor for Process {
+    fn stderr(&self, lines: &[u8]) {
+        // A log that cannot be written must not block the node.
+        let _ = self.log.locked().add(lines);
+        String::from_utf8_lossy(lines).lines().for_each(|line| self.hub.log(self.node, line));
+    }
+
+    fn exited(self: Arc<Self>, child: Child) {
+        self.reap(Some(child), 0);
+    }
+}
+
+impl Life {
+    fn begin(&mut self, roots: Vec<i32>, may_refuse: bool) {
+        self.state = NodeState::Up { pid: roots[0] };
+        self.generation += 1;
+        let allowances = BTreeSet::from_iter(self.next_allowance.take());
+        let started = Some(Instant::now());
+        self.current = Incarnation { roots, may_refuse, allowances, started, ..Incarnation::default() };
+    }
+
+    /// Returns the crash of the current start, which is recorded with `cause` if it is new.
+    fn crash(&mut self, node: NodeId, cause: &str) -> &mut Crash {
+        let at = *self.current.crash.get_or_insert_with(|| {
+            self.crashes.push(Crash::new(node, cause.to_owned()));
+            self.crashes.len() - 1
+        });
+        &mut self.crashes[at]
+    }
+
+    fn is_exit_allowed(&self) -> bool {
+        let Incarnation { may_refuse, allowed_until, .. } = &self.current;
+        self.corrupted
+            || *may_refuse
+            || self.current.allowances_now().next().is_some()
+            || allowed_until.is_some_and(|until| Instant::now() < until)
+    }
+}
+
+impl Incarnation {
+    /// Returns the allowances that cover an exit which ends now.
+    fn allowances_now(&self) -> impl Iterator<Item = ExitAllowance> {
+        let recent = self.withdrawn.iter().filter(|(_, at)| at.elapsed() < EXIT_LAG_MAX);
+        self.allowances.iter().chain(recent.map(|(allowance, _)| allowance)).copied()
+    }
+}
+
+/// Describes an exit code or signal.
+pub(super) fn describe(status: ExitStatus) -> String {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => format!("exit code {code}"),
+        (None, Some(signal)) => {
+            let name = Signal::try_from(signal).map(Signal::as_str).unwrap_or("unknown");
+            format!("signal {signal} ({name})")
+        }
+        (None, None) => status.to_string(),
+    }
+}
+
+/// Returns whether `signal` explains `status`. A node that panics just before it is killed has still crashed.
+fn results_from(signal: Signal, status: ExitStatus) -> bool {
+    if signal == Signal::SIGKILL {
+        return status.signal() == Some(Signal::SIGKILL as i32);
+    }
+    // Shells and the JVM report a handled signal as 128 plus its number.
+    status.signal() == Some(signal as i32)
+        || status.code().is_some_and(|code| code == 0 || code == 128 + signal as i32)
+}

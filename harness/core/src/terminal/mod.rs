@@ -1,4 +1,0 @@
-//! The user's side of any long command: its progress on stderr, and its interruption by a signal.
-
-pub mod interrupt;
-pub mod progress;

@@ -1,0 +1,148 @@
+//! The directory of a crash test: its result, its timelines and its page.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use ordeal_output::secrets;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::summary::{RESULT, Summary};
+use super::timeline::Step;
+use super::{lock, page};
+
+/// The directory of a store that has its crash tests.
+pub const CRASH_TESTS: &str = "crash-tests";
+pub(super) const REPORT: &str = "report.html";
+const TIMELINES: &str = "timelines.json";
+const TIMELINES_VERSION: u32 = 1;
+
+/// A crash test in a store.
+pub struct StoredTest {
+    dir: PathBuf,
+}
+
+/// The drawings of a page. A test of an earlier release has none.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Timelines {
+    version: u32,
+    pub(super) recording: Vec<Step>,
+    /// In the order of the findings.
+    pub(super) findings: Vec<Vec<Step>>,
+}
+
+impl StoredTest {
+    /// Returns the tests of a store, the oldest first.
+    #[must_use]
+    pub fn all(store: &Path) -> Vec<StoredTest> {
+        let entries = fs::read_dir(store.join(CRASH_TESTS)).into_iter().flatten().flatten();
+        let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        let mut tests = Vec::from_iter(dirs.map(|entry| StoredTest { dir: entry.path() }));
+        tests.sort_by(|one, other| one.dir.cmp(&other.dir));
+        tests
+    }
+
+    #[must_use]
+    pub fn at(dir: &Path) -> StoredTest {
+        StoredTest { dir: dir.to_owned() }
+    }
+
+    /// Finds a test by its name or path, or by the path of one of its findings.
+    #[must_use]
+    pub fn find(store: &Path, name: &str) -> Option<StoredTest> {
+        let tests = store.join(CRASH_TESTS).canonicalize().ok();
+        let candidates = [store.join(CRASH_TESTS).join(name), store.join(name), name.into()];
+        candidates.into_iter().find_map(|path| {
+            let path = path.canonicalize().ok().filter(|path| path.is_dir())?;
+            let is_test = |dir: &&Path| {
+                dir.join(RESULT).is_file() || (tests.is_some() && dir.parent() == tests.as_deref())
+            };
+            path.ancestors().take(2).find(is_test).map(|dir| StoredTest { dir: dir.to_owned() })
+        })
+    }
+
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        !self.dir.join(RESULT).exists() && lock(&self.dir).is_none()
+    }
+
+    #[must_use]
+    pub fn has_result(&self) -> bool {
+        self.dir.join(RESULT).is_file()
+    }
+
+    /// Returns why it has no result, if it has none.
+    #[must_use]
+    pub fn unfinished(&self) -> Option<&'static str> {
+        match self.dir.join(RESULT).exists() {
+            true => None,
+            false if self.is_running() => Some("running"),
+            false => Some("ended without a verdict"),
+        }
+    }
+
+    /// Reads its result, with the paths that it has now.
+    pub fn summary(&self) -> anyhow::Result<Summary> {
+        if let Some(state) = self.unfinished() {
+            anyhow::bail!(
+                "crash test {} has no result: {state}\nhint: `ordeal list` shows the others",
+                self.name()
+            );
+        }
+        let mut summary: Summary = read(&self.dir.join(RESULT))?;
+        summary.relocate(&self.dir).with_context(|| self.dir.join(RESULT).display().to_string())?;
+        Ok(summary)
+    }
+
+    /// Returns the path of its page, which is written if it is missing or if `again` is set.
+    pub fn report(&self, again: bool) -> anyhow::Result<PathBuf> {
+        let path = self.dir.join(REPORT);
+        if again || !path.exists() {
+            secrets::write(&path, self.page()?).with_context(|| path.display().to_string())?;
+        }
+        Ok(path)
+    }
+
+    /// Draws its page.
+    pub fn page(&self) -> anyhow::Result<String> {
+        let file = self.dir.join(TIMELINES);
+        let timelines: Timelines = if file.exists() { read(&file)? } else { Timelines::default() };
+        ensure!(
+            timelines.version <= TIMELINES_VERSION,
+            "{}: version {} needs a later release",
+            file.display(),
+            timelines.version
+        );
+        Ok(page::html(&self.summary()?, &timelines))
+    }
+}
+
+/// Writes the files of a test that has ended. Its timelines move from the summary into them.
+pub(super) fn save(summary: &mut Summary) -> anyhow::Result<()> {
+    let timelines = Timelines {
+        version: TIMELINES_VERSION,
+        recording: std::mem::take(&mut summary.timeline),
+        findings: summary.findings.iter_mut().map(|finding| std::mem::take(&mut finding.timeline)).collect(),
+    };
+    for (name, text) in [
+        (RESULT, serde_json::to_string_pretty(summary)? + "\n"),
+        (TIMELINES, serde_json::to_string(&timelines)? + "\n"),
+        (REPORT, page::html(summary, &timelines)),
+    ] {
+        let path = summary.dir.join(name);
+        secrets::write(&path, text).with_context(|| path.display().to_string())?;
+    }
+    Ok(())
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
+    let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
+    let hint = "hint: the test is damaged, or was written by another version of Ordeal";
+    read().map_err(|error| anyhow::anyhow!("{}: {error}\n{hint}", path.display()))
+}

@@ -1,0 +1,120 @@
+//! Signatures, by which a night groups the problems of its runs.
+//!
+//! A signature names the symptom and leaves out what varies between runs: nodes, keys, numbers, paths, the
+//! workload and the faults. It also leaves out line numbers, so that it survives edits to the system under
+//! test. Configuration files refer to signatures, so one that changes keeps its old form as an alias.
+
+use ordeal_base::text::{head, one_line};
+use regex_lite::Regex;
+
+use crate::exit::Cause;
+use crate::secrets;
+
+/// Ends the signature of a violation that lost data. The other effects have anomalies of their own names.
+pub const LOST: &str = ", lost for good";
+const SIGNATURE_CHARS_MAX: usize = 160;
+
+pub fn signature(cause: Cause, symptom: &str) -> String {
+    let class = match cause {
+        Cause::NotLinearizable => "violation",
+        Cause::Cluster => "cluster failure",
+        Cause::Requirement => "requirement missed",
+        Cause::Availability => "availability limit",
+        Cause::Undecided => "unknown verdict",
+        Cause::OwnBug => "internal error",
+        _ => "set-up error",
+    };
+    head(&one_line(&format!("{class}: {}", secrets::mask(symptom))), SIGNATURE_CHARS_MAX)
+}
+
+/// Like [`normalize`], and also masks quoted strings and collections as most languages print them.
+pub fn without_values(reason: &str) -> String {
+    let values = Regex::new(r#""[^"]*"|\B'[^']*'|\[[^\]]*\]|\{[^}]*\}"#).expect("the pattern is valid");
+    normalize(&values.replace_all(reason, "0"))
+}
+
+/// Quotes what a node's last lines say about its exit. A JVM ends all its stack traces with the same line, so the
+/// class of the innermost exception is added.
+pub fn exit_reason(stderr_tail: &[String]) -> String {
+    let is_fatal =
+        |line: &&String| ["fatal", "error", "assert"].iter().any(|word| line.to_lowercase().contains(word));
+    let line = stderr_tail.iter().rev().take(3).find(is_fatal).map(|line| format!(": {}", normalize(line)));
+    let exception = stderr_tail.iter().rev().find_map(|line| {
+        let (_, class) = line.trim_start_matches("Caused by: ").split(':').next()?.rsplit_once('.')?;
+        (class.ends_with("Exception") && class.chars().all(char::is_alphanumeric))
+            .then(|| format!(" ({class})"))
+    });
+    line.unwrap_or_default() + &exception.unwrap_or_default()
+}
+
+/// Finds the first Rust or Go panic.
+pub fn panic_site(log: &str) -> Option<String> {
+    let mut lines = log.lines();
+    while let Some(line) = lines.next() {
+        if let Some((_, location)) = line.split_once("panicked at ") {
+            let file = location.split(':').next().unwrap_or_default();
+            let file = file.rsplit_once("src/").map_or(file, |(_, inside)| inside);
+            return Some(format!("panic in {file}: {}", normalize(lines.next().unwrap_or_default())));
+        }
+        if line.starts_with("panic: ") {
+            return Some(normalize(line));
+        }
+    }
+    None
+}
+
+/// Replaces each sequence of variable words in the first line with one `#`.
+pub fn normalize(text: &str) -> String {
+    let is_variable = |word: &str| {
+        word.contains(|c: char| c.is_ascii_digit()) || word.starts_with('/') || word.starts_with('"')
+    };
+    let text = secrets::mask(text);
+    let words = text.lines().next().unwrap_or_default().split_whitespace();
+    let mut words: Vec<&str> = words.map(|word| if is_variable(word) { "#" } else { word }).collect();
+    words.dedup();
+    words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signatures_ignore_what_varies_between_runs() {
+        assert_eq!(normalize("n2 and n3 both lead g1 in term 5"), "# and # both lead # in term #");
+        assert_eq!(normalize("kill n1, n2: /a/b is gone\nhint: x"), normalize("kill n3: /c is gone"));
+        for (log, expected) in [
+            (
+                "ok\nthread 'main' (7) panicked at node/src/raft/log.rs:81:9:\nentry 17 is committed\nnote: x",
+                Some("panic in raft/log.rs: entry # is committed"),
+            ),
+            ("panic: tocommit(9) is out of range\n\ngoroutine 1", Some("panic: # is out of range")),
+            ("no panic here", None),
+        ] {
+            assert_eq!(panic_site(log).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn exits_of_a_jvm_differ_by_their_exception() {
+        let reason = |exception: &str| {
+            exit_reason(
+                &[exception, "    at a.B.c(B.java:1)", "ERROR Exiting with code 1"].map(str::to_owned),
+            )
+        };
+        assert_eq!(reason("java.io.EOFException"), ": ERROR Exiting with code # (EOFException)");
+        assert_eq!(
+            reason("Caused by: java.io.IOException: no log.7"),
+            ": ERROR Exiting with code # (IOException)"
+        );
+        assert_eq!(reason("closed"), ": ERROR Exiting with code #");
+    }
+
+    #[test]
+    fn the_reason_of_a_checker_loses_its_values() {
+        assert_eq!(
+            without_values("c1 didn't find 'a b' in ['x', 'y'] or {k: v}"),
+            "# didn't find # in # or #"
+        );
+    }
+}

@@ -1,0 +1,235 @@
+//! The diagnosis of a failure, as one screen of text and as the first section of the page.
+
+use std::fmt::Write;
+
+use ordeal_base::text::head;
+use ordeal_history::display::{counted, moment, printable, shell_word};
+use ordeal_results::artifacts::{Diagnosis, Effect, Incident, LogLine, RareLine, RunDir};
+use ordeal_results::verdict::log_templates;
+
+use super::markup::{cell, sentence};
+
+/// The characters of a log line that are shown.
+const MESSAGE_CHARS: usize = 120;
+/// A longer word is probably a dump of an object. In a line that does not fit, it is cut to leave room for the message.
+const WORD_CHARS_MAX: usize = 60;
+const CUT_WORD_CHARS: usize = 10;
+/// The characters of a fault's name, a key or a value that are shown beside a log line.
+const NAME_CHARS: usize = 24;
+/// The log lines of the default summary.
+const LEADS_MAX: usize = 2;
+/// The room in a row of that summary. It would cut at a space, and so drop a long first word.
+const LEAD_CHARS: usize = 85;
+const FINAL_READS_MAX: usize = 3;
+
+/// Returns labels and values that are safe for a terminal. An empty label continues the row above.
+#[must_use]
+pub fn rows(diagnosis: &Diagnosis, run: Option<&RunDir>) -> Vec<(String, String)> {
+    let mut rows = data_rows(diagnosis);
+    let mut add = |label: &str, lines: Vec<String>| {
+        let labels = std::iter::once(label).chain(std::iter::repeat(""));
+        rows.extend(labels.map(str::to_owned).zip(lines));
+    };
+    let (suspects, others): (Vec<&Incident>, Vec<&Incident>) =
+        diagnosis.incidents.iter().partition(|incident| diagnosis.is_suspect(incident));
+    let label = if diagnosis.suspects_ns.len() > 1 { "suspects" } else { "suspect" };
+    add(label, suspects.iter().map(|incident| shortened(&incident.line())).collect());
+    let others = others.iter().map(|incident| shortened(&incident.line()));
+    add("at the time", others.chain(omitted(diagnosis)).collect());
+    let stalls = diagnosis.stalls.iter().map(|it| printable(&format!("{} {}", moment(it.at_ns), it.text())));
+    add("stalled", stalls.collect());
+    let clues =
+        diagnosis.rare_lines.iter().map(|clue| format!("{}  ({})", shortened(&clue.line), reasons(clue)));
+    add("in the logs", clues.collect());
+    add(
+        "logs",
+        Vec::from_iter(run.map(|run| logs_command(diagnosis, run, &run.path().display().to_string()))),
+    );
+    rows
+}
+
+/// Returns the rows on the data: the effect, the operations that show it, and the number of anomalies.
+pub fn data_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
+    let mut rows = Vec::from_iter(effect(diagnosis).map(|text| ("data".to_owned(), text)));
+    let mut finals = 0..FINAL_READS_MAX;
+    let shown = diagnosis.observations.iter().filter(|it| it.role != "final read" || finals.next().is_some());
+    rows.extend(shown.map(|it| (it.role.clone(), it.text.clone())));
+    if diagnosis.counts.values().sum::<usize>() > 1 {
+        let counts = diagnosis.counts.iter().map(|(kind, count)| format!("{kind} ({count})"));
+        rows.push(("anomalies".to_owned(), Vec::from_iter(counts).join(", ")));
+    }
+    rows.into_iter().map(|(label, value)| (label, printable(&value))).collect()
+}
+
+/// Returns the rows that lead to the cause, for the default summary: the suspect faults if the headline `is_cut`
+/// before it could name them, and the best log lines. A line that is merely rare is left to `show`.
+pub(super) fn lead_rows(diagnosis: &Diagnosis, is_cut: bool) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    if is_cut {
+        let suspects = diagnosis.incidents.iter().filter(|incident| diagnosis.is_suspect(incident));
+        let list =
+            Vec::from_iter(suspects.map(|it| format!("{} at {}", it.text, moment(it.at_ns)))).join(", ");
+        match diagnosis.suspects_ns.len() {
+            0 => {}
+            1 => rows.push(("suspect", printable(&list))),
+            count => rows.push(("suspects", format!("any of {count} faults; `ordeal show` lists them"))),
+        }
+    }
+    for (rank, clue) in diagnosis.rare_lines.iter().take(LEADS_MAX).enumerate() {
+        // Any restart logs new lines, so being new earns only the first place.
+        let is_telling =
+            clue.mentions.is_some() || clue.repeats.is_some() || log_templates::is_grave(&clue.line.text);
+        if is_telling || (rank == 0 && clue.first_after.is_some()) {
+            // The line itself shows what it names.
+            let reasons = reasons(&RareLine { mentions: None, ..clue.clone() });
+            let node = clue.line.node.as_deref().unwrap_or_default();
+            let text = printable(&format!("{node} ({reasons}): {}", message(&clue.line)));
+            rows.push(("log", head(&text, LEAD_CHARS)));
+        }
+    }
+    rows
+}
+
+/// Returns the command that prints the logs of the window.
+pub(super) fn logs_command(diagnosis: &Diagnosis, run: &RunDir, name: &str) -> String {
+    let command = format!("ordeal logs {}", shell_word(name));
+    if !run.has_log_times() {
+        return command;
+    }
+    let middle_ms = diagnosis.from_ns.midpoint(diagnosis.until_ns) / 1_000_000;
+    let window_s = diagnosis.until_ns.saturating_sub(diagnosis.from_ns) / 1_000_000_000 + 2;
+    format!("{command} --around {}.{:03}s --window {window_s}s", middle_ms / 1_000, middle_ms % 1_000)
+}
+
+/// Writes three columns, whose entries lead to their place in the log pane.
+pub(super) fn section(page: &mut String, diagnosis: &Diagnosis) {
+    let at = |at_ns: u64| format!("data-log-at=\"{}\"", at_ns / 1_000);
+    let item = |target: &str, label: &str, text: &str| {
+        format!(
+            "<li><a href=\"#log-pane\" {target}><b>{}</b> {}</a></li>",
+            cell(label),
+            sentence(&printable(text))
+        )
+    };
+    // Unless the replicas disagree, the other final reads only repeat the first, so they are folded away.
+    let mut data = Vec::new();
+    let mut repeated = Vec::new();
+    let mut has_final_read = false;
+    for observation in &diagnosis.observations {
+        let entry = item(&at(observation.at_ns), &observation.role, &observation.text);
+        let is_final = observation.role == "final read";
+        if is_final && has_final_read && diagnosis.effect != Some(Effect::Divergent) {
+            repeated.push(entry);
+        } else {
+            data.push(entry);
+        }
+        has_final_read |= is_final;
+    }
+    if !repeated.is_empty() {
+        let summary = counted(repeated.len(), "more final read");
+        data.push(format!(
+            "<li><details><summary>{summary}</summary><ul>{}</ul></details></li>",
+            repeated.concat()
+        ));
+    }
+    let counts = data_rows(diagnosis).into_iter().filter(|(label, _)| label == "anomalies");
+    let counts = counts.map(|(label, text)| format!("<li class=\"dim\">{label}: {}</li>", sentence(&text)));
+    let incidents = diagnosis.incidents.iter().map(|it| {
+        let mark = if diagnosis.is_suspect(it) { " (suspect)" } else { "" };
+        item(&at(it.at_ns), &moment(it.at_ns), &format!("{}{mark}", it.text))
+    });
+    let incidents = incidents.chain(omitted(diagnosis).map(|text| format!("<li class=\"dim\">{text}</li>")));
+    let stalls = diagnosis
+        .stalls
+        .iter()
+        .map(|it| item(&at(it.at_ns), &moment(it.at_ns), &format!("stalled {}", it.text())));
+    let rare = diagnosis.rare_lines.iter().enumerate().map(|(index, clue @ RareLine { line, .. })| {
+        let (time, node) =
+            (line.at_ns.map(moment).unwrap_or_default(), line.node.as_deref().unwrap_or_default());
+        let text = format!("{} ({})", message(line), reasons(clue));
+        item(&format!("data-log-rare=\"{index}\""), format!("{time} {node}").trim(), &text)
+    });
+    let has_times = diagnosis.rare_lines.iter().all(|rare| rare.line.at_ns.is_some());
+    let columns = [
+        (
+            diagnosis.effect.map_or("The data".to_owned(), |it| format!("The data: {it}")),
+            String::from_iter(data.into_iter().chain(counts)),
+        ),
+        (format!("Until {}", moment(diagnosis.until_ns)), incidents.chain(stalls).collect()),
+        (format!("In the logs{}", if has_times { "" } else { " (no times were recorded)" }), rare.collect()),
+    ];
+    page.push_str("<section id=\"diagnosis\">");
+    for (at, (title, items)) in columns.iter().enumerate() {
+        let summary =
+            effect(diagnosis).filter(|_| at == 0).map(|_| sentence(&printable(&diagnosis.sentence)));
+        if !items.is_empty() || summary.is_some() {
+            let summary = summary.map(|text| format!("<p>{text}</p>")).unwrap_or_default();
+            let _ = write!(page, "<div><h2>{title}</h2>{summary}<ul>{items}</ul></div>");
+        }
+    }
+    page.push_str("</section>\n");
+}
+
+fn effect(diagnosis: &Diagnosis) -> Option<String> {
+    let parts = diagnosis.effect.map(|it| it.to_string()).into_iter().chain([diagnosis.sentence.clone()]);
+    Some(Vec::from_iter(parts.filter(|part| !part.is_empty())).join(": ")).filter(|text| !text.is_empty())
+}
+
+fn omitted(diagnosis: &Diagnosis) -> Option<String> {
+    (diagnosis.incidents_omitted > 0)
+        .then(|| format!("and {} less important events", diagnosis.incidents_omitted))
+}
+
+/// Returns a line of a node or of the harness, with its time.
+fn shortened(line: &LogLine) -> String {
+    LogLine { text: message(line), ..line.clone() }.to_string()
+}
+
+fn message(line: &LogLine) -> String {
+    let text = if line.node.is_some() { log_templates::message(&line.text) } else { &line.text };
+    head(&cut_long_words(&text.replace('\t', " ")), MESSAGE_CHARS)
+}
+
+/// Shortens the words that would push the rest of a line out of view.
+fn cut_long_words(text: &str) -> String {
+    if text.chars().count() <= MESSAGE_CHARS {
+        return text.to_owned();
+    }
+    let mut words = Vec::new();
+    let mut remaining = text.split(' ').peekable();
+    while let Some(word) = remaining.next() {
+        if word.chars().count() > WORD_CHARS_MAX && remaining.peek().is_some() {
+            words.push(head(word, CUT_WORD_CHARS));
+        } else {
+            words.push(word.to_owned());
+        }
+    }
+    words.join(" ")
+}
+
+/// Says how often the kind of a log line occurs, and why it was chosen.
+fn reasons(clue: &RareLine) -> String {
+    if let Some(repeats) = clue.repeats {
+        return format!("{repeats}× before any fault, another node 1×");
+    }
+    let mut reasons = vec![format!("{}×", clue.count)];
+    reasons.extend(clue.mentions.as_ref().map(|term| format!("names {}", head(term, NAME_CHARS))));
+    reasons.extend(clue.first_after.as_ref().map(|fault| format!("first after {}", head(fault, NAME_CHARS))));
+    printable(&reasons.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dump_of_an_object_does_not_hide_the_message_after_it() {
+        let dump = format!("Cursor@2ca46720:{}", "size=81,".repeat(40));
+        let cut = cut_long_words(&format!("{dump} - got a duplicate"));
+        assert!(cut.starts_with("Cursor@") && cut.ends_with("… - got a duplicate"), "{cut}");
+        assert!(cut.chars().count() < 40, "{cut}");
+        for whole in [format!("got {dump}"), format!("{} is missing", "/data".repeat(15))] {
+            assert_eq!(cut_long_words(&whole), whole);
+        }
+    }
+}

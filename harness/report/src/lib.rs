@@ -1,0 +1,50 @@
+//! Reports: a summary for the terminal ([`text`], with `scope`), and `report.html`, a single file that needs no network.
+//!
+//! `page` assembles the HTML from sections. `diagnosis`, `counterexample` and `cycle` explain a failure, and `run`,
+//! `availability` and `stopped` describe a run, with the command in `repeat`. `explorer` lays out the timeline and the panes, which
+//! the modules in `script/` draw from the data that `timeline`, `lanes`, `leaders`, `logs` and `messages` embed. `live` has
+//! those views for a run in progress, and `compare` sets two runs side by side.
+//!
+//! Sections see operations as an `entry` and faults as `bands`, so they serve every model. `table` has them as a page
+//! does, for the `filter` that the terminal shares with it. All external text passes through `escape`, and every section
+//! is bounded in size.
+
+#![expect(missing_docs, reason = "private to the workspace")]
+
+mod assertions;
+mod availability;
+pub mod bands;
+pub mod compare;
+mod counterexample;
+mod cycle;
+pub mod diagnosis;
+pub mod entry;
+pub mod errors;
+mod explorer;
+pub mod filter;
+mod lanes;
+mod leaders;
+pub mod listing;
+pub mod live;
+mod logs;
+mod markup;
+mod messages;
+pub mod page;
+pub mod quick_unknowns;
+pub mod repeat;
+mod run;
+mod sample;
+mod scope;
+mod script;
+mod stopped;
+mod svg;
+pub mod table;
+pub mod text;
+mod timeline;
+mod warnings;
+
+pub use self::entry::{call_text, result_text};
+pub use self::page::{CheckedHistory, GENERATOR, analysis_page, html, html_of_file};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,89 @@
+//! The page of a run that has no verdict. It has the views of a report, on what has been recorded so far.
+
+use std::collections::VecDeque;
+
+use ordeal_results::artifacts::{Event, RunDir, RunState, named_events, spans};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::bands::Band;
+use super::explorer::{self, DATA_ID, FILTER, PLOTS, TABLE, VALUES};
+use super::listing::Listing;
+use super::page::{END, Heading};
+use super::table::Context;
+use super::timeline::{Mark, TimelineData};
+use super::{markup, script};
+
+const FRAME: &str = include_str!("frames/live.html");
+const LINES_MAX: usize = 200;
+const LINE_CHARS: usize = 400;
+
+/// The input of `live.js`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Progress {
+    is_running: bool,
+    phase: String,
+    /// The faults that have not been healed.
+    faults: Vec<String>,
+    /// The last lines of the logs.
+    log: Vec<String>,
+}
+
+/// Returns the page. While the run is in progress, it asks its own address for [`update`]s.
+pub fn page(dir: &RunDir) -> anyhow::Result<String> {
+    let (progress, history) = read(dir)?;
+    let (verdict, sentence) = match progress.is_running {
+        true => ("running", "The report takes the place of this page when the run ends."),
+        false => ("interrupted", "The run has no verdict. `ordeal report` checks what it has recorded."),
+    };
+    let mut page = Heading::open(verdict).begin(&dir.name(), sentence);
+    let settings = dir.read_plan()?.settings;
+    let (nodes, clients, workload) = (settings.nodes, settings.clients, settings.workload.to_string());
+    markup::note(
+        &mut page,
+        &format!("{} · {nodes}-node cluster, {clients} clients, workload {workload}", dir.name()),
+    );
+    let upper = format!("{FRAME}<div class=\"toolbar\">{FILTER}</div>");
+    explorer::frame(&mut page, &upper, &[PLOTS, TABLE, VALUES].concat());
+    markup::data(&mut page, "live-data", &progress);
+    markup::data(&mut page, DATA_ID, &history);
+    script::write(&mut page, &[script::STATE, script::VIEWS, script::LIVE]);
+    Ok(page + END)
+}
+
+/// Returns the data of the page as JSON.
+pub fn update(dir: &RunDir) -> anyhow::Result<String> {
+    let (progress, history) = read(dir)?;
+    Ok(serde_json::json!({ "progress": progress, "history": history }).to_string())
+}
+
+fn read(dir: &RunDir) -> anyhow::Result<(Progress, Value)> {
+    let is_running = dir.state()? == RunState::Running;
+    let names = dir.names();
+    let events = named_events(&names, &if dir.events().exists() { dir.read_events()? } else { Vec::new() });
+    let faults = spans(&events);
+    let mut lines = VecDeque::new();
+    for line in dir.named_log_lines(Vec::new(), &names) {
+        lines.push_back(line);
+        lines.drain(..lines.len().saturating_sub(LINES_MAX));
+    }
+    let phase = events.iter().rev().find_map(|event| match event {
+        Event::Phase { phase, .. } => Some(phase.clone()),
+        _ => None,
+    });
+    let progress = Progress {
+        is_running,
+        phase: phase.unwrap_or_default(),
+        faults: faults.iter().filter(|it| it.undone_ns().is_none()).map(|it| it.name.clone()).collect(),
+        log: lines.iter().map(|line| ordeal_base::text::head(&line.to_string(), LINE_CHARS)).collect(),
+    };
+    let listing = Listing::of_run(dir)?;
+    let data = TimelineData {
+        entries: listing.entries(),
+        marks: Mark::of_run(dir, &names),
+        context: Context { bands: faults.iter().map(Band::of_span).collect(), names, ..Context::default() },
+        ..TimelineData::default()
+    };
+    Ok((progress, serde_json::to_value(data.json())?))
+}

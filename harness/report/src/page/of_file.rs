@@ -1,0 +1,151 @@
+//! The page of a history file that was checked by itself. There is no run, so it shows only what the file records
+//! and what the checker concluded.
+
+use ordeal_history::check::{Analysis, Checked, Pipeline};
+use ordeal_history::display::{Row, Status, Timeline};
+use ordeal_history::formats::{FaultNote, Origins};
+use ordeal_history::{Counts, History, Loaded, Report, Verdict};
+use ordeal_plan::seconds;
+use ordeal_results::artifacts::RunVerdict;
+use ordeal_results::verdict;
+use ordeal_results::verdict::{full_stop, run_verdict};
+
+use super::sections::{drawings, guarantees, key_value_timeline};
+use super::{END, Heading};
+use crate::bands::Band;
+use crate::counterexample::Counterexample;
+use crate::entry::Entry;
+use crate::explorer::{Explorer, pane};
+use crate::listing::{FileListing, entries};
+use crate::markup;
+use crate::table::Context;
+use crate::timeline::TimelineData;
+use crate::warnings::Warnings;
+
+/// A checked key-value history from a file.
+pub struct CheckedHistory<'a> {
+    /// The name of the file.
+    pub name: &'a str,
+    /// The history.
+    pub history: &'a History,
+    /// The result of the check.
+    pub report: &'a Report,
+    /// Warnings about the file.
+    pub warnings: &'a [String],
+    /// The faults that the file records.
+    pub notes: &'a [FaultNote],
+}
+
+/// Returns the report of a key-value history file.
+#[must_use]
+pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
+    key_value_page(of, Origins::default())
+}
+
+/// Returns the report of a history file of any model, with the place of each operation in the file.
+pub fn file_page(name: &str, pipeline: &Pipeline, checked: &Checked) -> anyhow::Result<String> {
+    let origins = Origins::read(pipeline, u64::MAX)?;
+    Ok(match checked {
+        Checked::Keys(imported, _, report) => {
+            let Loaded { history, warnings, .. } = &imported.loaded;
+            key_value_page(
+                &CheckedHistory { name, history, report, warnings, notes: &imported.faults },
+                origins,
+            )
+        }
+        Checked::Other(analysis) => {
+            let file = FileListing::read(pipeline, &analysis.counterexample)?;
+            model_page(name, analysis, file.operations.entries(), &file.faults, origins)
+        }
+    })
+}
+
+/// Returns the page of a history file that its model refused with `error`.
+pub fn unchecked_page(name: &str, pipeline: &Pipeline, error: &str) -> anyhow::Result<String> {
+    let timeline = Timeline::read(&pipeline.input, false)?;
+    let mut analysis =
+        Analysis::new(Verdict::Unknown, "the history was not checked, because it needs another model");
+    analysis.warnings.push(error.to_owned());
+    analysis.counts = count_outcomes(&timeline.rows);
+    let origins = Origins::read(pipeline, u64::MAX).unwrap_or_default();
+    Ok(model_page(name, &analysis, entries(&timeline.rows), &timeline.faults, origins))
+}
+
+/// Returns the report of a history file that was not checked for linearizability key by key.
+#[must_use]
+pub fn analysis_page(name: &str, analysis: &Analysis, timeline: &Timeline) -> String {
+    model_page(name, analysis, entries(&timeline.rows), &timeline.faults, Origins::default())
+}
+
+/// Counts the operations of a history that no checker has counted.
+fn count_outcomes(rows: &[Row]) -> Counts {
+    let mut counts = Counts { operations: rows.len(), ..Counts::default() };
+    for row in rows {
+        match row.status {
+            Status::Ok => counts.ok += 1,
+            Status::Failed => counts.failed += 1,
+            Status::Unknown => counts.unknown += 1,
+        }
+    }
+    counts
+}
+
+/// Returns the page of a file that was checked for linearizability key by key.
+fn key_value_page(of: &CheckedHistory<'_>, origins: Origins) -> String {
+    let &CheckedHistory { name, history, report, .. } = of;
+    let verdict = run_verdict(report.verdict, report.counts.known());
+    let (anomalies, _) = verdict::workload::ranked(report, history, &[], None);
+    let sentence = match (verdict, anomalies.first()) {
+        (RunVerdict::NotLinearizable, Some(first)) => first.sentence.clone(),
+        (RunVerdict::NotJudged, _) => "The history has no completed operations.".to_owned(),
+        _ => full_stop(&report.sentence()),
+    };
+    let mut page = Heading::new(verdict, true, false).begin(name, &sentence);
+    file_summary(&mut page, name, report.counts, report.elapsed_ms);
+    let context = Context { bands: Band::of_notes(of.notes), origins, ..Context::default() };
+    let timeline_data = TimelineData { context, ..key_value_timeline(history, report, &anomalies) };
+    let mut explorer = Explorer { warnings: Warnings::of_file(of.warnings), ..Explorer::default() };
+    pane(&mut explorer.details, "guarantees", "Guarantees", |pane| {
+        guarantees(pane, history, report, &anomalies, report.anomalies.len());
+    });
+    drawings(&mut page, timeline_data, None, explorer);
+    page + END
+}
+
+/// Returns the page of a file whose result is an [`Analysis`]. It has no table of weaker guarantees.
+fn model_page(
+    name: &str,
+    analysis: &Analysis,
+    entries: Vec<&dyn Entry>,
+    notes: &[FaultNote],
+    origins: Origins,
+) -> String {
+    let isolation = analysis.isolation.as_ref();
+    let verdict = run_verdict(analysis.verdict, analysis.counts.known());
+    let mut heading = Heading::new(verdict, true, isolation.is_some());
+    // The checker has named its own kinds of violations, so "not linearizable" would be the wrong title.
+    if !analysis.violations.is_empty() {
+        heading.verdict = analysis.verdict.to_string();
+    }
+    let mut page = heading.begin(name, &full_stop(&analysis.sentence));
+    file_summary(&mut page, name, analysis.counts, analysis.elapsed_ms);
+    let timeline_data = TimelineData {
+        entries,
+        counterexamples: Vec::from_iter(Counterexample::of_analysis(analysis)),
+        context: Context { bands: Band::of_notes(notes), origins, ..Context::default() },
+        ..TimelineData::default()
+    };
+    let explorer = Explorer { warnings: Warnings::of_file(&analysis.warnings), ..Explorer::default() };
+    drawings(&mut page, timeline_data, isolation, explorer);
+    page + END
+}
+
+/// Writes the counts of a file.
+fn file_summary(page: &mut String, name: &str, counts: Counts, elapsed_ms: u64) {
+    let Counts { operations, ok, failed, unknown, .. } = counts;
+    let outcomes = format!("{ok} ok, {failed} failed, {unknown} unknown");
+    markup::note(
+        page,
+        &format!("{name} · {operations} operations: {outcomes} · checked in {}", seconds(elapsed_ms)),
+    );
+}

@@ -1,0 +1,116 @@
+//! The sections that the pages of runs and of files share: the drawings of a history, and its guarantees.
+
+use std::fmt::Write;
+
+use ordeal_history::check::isolation::IsolationReport;
+use ordeal_history::display::times;
+use ordeal_history::{GuaranteeReport, GuaranteeStatus, History, Report, Verdict, check_guarantees};
+use ordeal_results::artifacts::AnomalyRecord;
+use ordeal_results::verdict::{describe_guarantees, failing, full_stop};
+
+use crate::counterexample::Counterexample;
+use crate::explorer::Explorer;
+use crate::listing::entries;
+use crate::timeline::TimelineData;
+use crate::{cycle, markup, timeline};
+
+/// The most anomalies that a key-value timeline can step through. Each adds a counterexample to the page's size.
+const ANOMALIES_MAX: usize = 50;
+
+/// Returns the operations, counterexamples and linearization points of a history that was checked key by key.
+pub(super) fn key_value_timeline<'a>(
+    history: &'a History,
+    report: &Report,
+    anomalies: &[AnomalyRecord],
+) -> TimelineData<'a> {
+    let shown = &anomalies[..anomalies.len().min(ANOMALIES_MAX)];
+    let mut counterexamples = Vec::new();
+    for failure in &failing(shown, report, history) {
+        counterexamples.push(Counterexample::of_failing(failure, history));
+    }
+    TimelineData {
+        entries: entries(&history.operations),
+        counterexamples,
+        points: timeline::linearization_points(report, history),
+        ..TimelineData::default()
+    }
+}
+
+/// Writes the counterexample and the views of the history.
+///
+/// An isolation anomaly is drawn as a cycle of dependencies, and any other counterexample is listed. Without either,
+/// a note names the anomalies that the isolation level allows, if any were found.
+pub(super) fn drawings(
+    page: &mut String,
+    mut data: TimelineData<'_>,
+    isolation: Option<&IsolationReport>,
+    mut explorer: Explorer,
+) {
+    if let Some(isolation) = isolation
+        && let [first, others @ ..] = isolation.anomalies.as_slice()
+    {
+        data.counterexamples = isolation.anomalies.iter().map(Counterexample::of_anomaly).collect();
+        cycle::section(&mut explorer.proof, first, &data.context.origins);
+        cycle::others(&mut explorer.proof, others, &data.context.origins);
+    } else if let Some(first) = data.counterexamples.first() {
+        first.section(&mut explorer.proof, &data.entries, &data.context);
+    } else if let Some(isolation) = isolation
+        && !isolation.allowed.is_empty()
+    {
+        let allowed = isolation.allowed.join(", ");
+        markup::note(page, &format!("Found, but not prohibited at this level: {allowed}."));
+    }
+    explorer.section(page, &data);
+}
+
+/// Writes which guarantees held, and lists the first of `count` anomalies.
+pub(super) fn guarantees(
+    page: &mut String,
+    history: &History,
+    report: &Report,
+    anomalies: &[AnomalyRecord],
+    count: usize,
+) {
+    if history.operations.is_empty() {
+        return;
+    }
+    let guarantees = check_guarantees(history, report);
+
+    // The table: linearizability, and then the weaker guarantees.
+    let linearizability = match report.verdict {
+        Verdict::Valid => ["linearizability", "✓ holds", ""],
+        Verdict::Invalid => ["linearizability", "✗ violated", "see the counterexample"],
+        Verdict::Unknown => ["linearizability", "? unknown", ""],
+    };
+    let mut rows = vec![linearizability.map(str::to_owned)];
+    for guarantee in &guarantees.verdicts {
+        rows.push(guarantee_row(guarantee));
+    }
+    let _ = writeln!(page, "<h2>Consistency guarantees</h2>");
+    markup::table(page, ["guarantee", "verdict", "example"], rows.into_iter());
+
+    // The statistics. The first line of the description would repeat the table.
+    for line in describe_guarantees(&guarantees).iter().skip(1) {
+        markup::note(page, &full_stop(line));
+    }
+    if let Some(worst) = &guarantees.staleness.worst {
+        markup::note(page, &format!("The stalest read: {worst}."));
+    }
+
+    // The list of anomalies.
+    let sentences: Vec<String> = anomalies.iter().map(|anomaly| anomaly.sentence.clone()).collect();
+    markup::foldable(page, "All anomalies", count, |page| markup::items(page, &sentences, count));
+}
+
+/// Returns the cells for one guarantee: its name, its verdict, and its first violation.
+fn guarantee_row(guarantee: &GuaranteeReport) -> [String; 3] {
+    let name = guarantee.promise.words().to_owned();
+    match guarantee.verdict {
+        GuaranteeStatus::Kept => [name, "✓ holds".to_owned(), String::new()],
+        GuaranteeStatus::Unknown => [name, "? unknown".to_owned(), String::new()],
+        GuaranteeStatus::Broken => {
+            let verdict = format!("✗ violated {}", times(guarantee.broken));
+            [name, verdict, guarantee.first.clone().unwrap_or_default()]
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The parts of a report that depend on where it is: the command that repeats its run, and the link to its night.
+//!
+//! It names the run by its absolute path, so that it works in any directory and with any `--store`. When a run is
+//! moved or exported, only this line of its report is replaced, since the history may be gone by then.
+
+use std::path::Path;
+
+use ordeal_history::display::shell_word;
+use ordeal_output::escape::Escaped;
+use ordeal_results::artifacts::{RunDir, StoreError};
+
+/// Text from a run is escaped, so it never contains these.
+const OPEN: &str = "To repeat it: <code>";
+const CLOSE: &str = "</code>";
+const NIGHT_OPEN: &str = "<p id=night>";
+const REPLAY: &str = "ordeal replay ";
+
+/// Returns the command that replays the run in `dir`.
+#[must_use]
+pub fn command(dir: &Path) -> String {
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    format!("{REPLAY}{}", shell_word(&dir.display().to_string()))
+}
+
+/// Replaces the link from a page to the night that kept it, or removes it.
+#[must_use]
+pub fn with_night(page: &str, address: Option<&str>) -> String {
+    let Some((header, rest)) = page.split_once("</header>") else { return page.to_owned() };
+    let old = rest.strip_prefix(NIGHT_OPEN).and_then(|rest| rest.split_once("</p>"));
+    let link = address
+        .map(|it| format!("{NIGHT_OPEN}<a href='{}'>← The night that found this</a></p>", Escaped(it)));
+    format!("{header}</header>{}{}", link.unwrap_or_default(), old.map_or(rest, |(_, rest)| rest))
+}
+
+/// Replaces the command in a page, for another place. That of a scenario names no directory, and stays.
+#[must_use]
+pub fn with_command(page: &str, command: &str) -> String {
+    let page = &with_night(page, None);
+    let parts = page.split_once(&format!("{OPEN}{REPLAY}"));
+    match parts.and_then(|(before, rest)| Some((before, rest.split_once(CLOSE)?.1))) {
+        Some((before, after)) => format!("{before}{}{after}", line(command)),
+        None => page.clone(),
+    }
+}
+
+/// Makes the report of the run in `dir`, if it has one, name `destination` as the run's directory.
+///
+/// # Errors
+/// If the report cannot be written.
+pub fn relocate(dir: &Path, destination: &Path) -> Result<(), StoreError> {
+    let run = RunDir::new(dir.to_owned());
+    let Ok(page) = std::fs::read_to_string(run.report()) else { return Ok(()) };
+    let changed = with_command(&page, &command(destination));
+    if changed == page { Ok(()) } else { run.write_report(&changed) }
+}
+
+pub(super) fn line(command: &str) -> String {
+    format!("{OPEN}{}{CLOSE}", Escaped(command))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_command_of_a_replay_is_replaced() {
+        let page = |command: &str| format!("<p>{}</p><code>x</code>", line(command));
+        let moved = command(Path::new("/runs/a <b>"));
+        assert_eq!(moved, "ordeal replay '/runs/a <b>'");
+        assert_eq!(with_command(&page("ordeal replay old"), &moved), page(&moved));
+        assert!(!page(&moved).contains("<b>"));
+        let scenario = page("ordeal run --scenario backup --seed 1");
+        assert_eq!(with_command(&scenario, &moved), scenario);
+    }
+}

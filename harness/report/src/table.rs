@@ -1,0 +1,153 @@
+//! The operations of a history as the page embeds them, with each distinct text stored once.
+//!
+//! The terminal evaluates a [filter](super::filter) on this same table, so that both select the same operations.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use ordeal_base::text::head;
+use ordeal_history::display::{AccessKind, Status};
+use ordeal_history::formats::Origins;
+use ordeal_output::escape::tail;
+use ordeal_plan::NodeNames;
+use serde::Serialize;
+
+use super::bands::Band;
+use super::entry::Entry;
+use super::errors::{Reasons, error_excerpt};
+
+/// Length limits: of a value, and of a name or an error.
+const VALUE_CHARS: usize = 48;
+const NAME_CHARS: usize = 200;
+/// No clock measures operations that follow each other as closely as this, on average.
+const LOGICAL_GAP_MAX_NS: u64 = 100;
+
+/// The metadata of a history.
+#[derive(Default)]
+pub struct Context {
+    pub bands: Vec<Band>,
+    pub names: NodeNames,
+    pub origins: Origins,
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    pub rows: Vec<TableRow>,
+    pub accesses: Vec<TableAccess>,
+    pub functions: Interner,
+    pub keys: Interner,
+    /// Arguments, results, errors and values. The first is empty.
+    pub texts: Interner,
+    pub reasons: Interner,
+    pub nodes: Vec<Node>,
+    /// Whether the times count steps instead of nanoseconds.
+    pub is_logical: bool,
+}
+
+/// An operation. Each `usize` is an index into a list of the table.
+pub(super) struct TableRow {
+    pub id: u64,
+    pub client: u32,
+    pub status: Status,
+    pub invoked_ns: u64,
+    pub returned_ns: Option<u64>,
+    pub function: usize,
+    pub node: usize,
+    pub argument: usize,
+    pub result: usize,
+    pub error: usize,
+    pub reason: Option<usize>,
+    pub accesses: Range<usize>,
+}
+
+pub(super) struct TableAccess {
+    pub key: usize,
+    pub kind: AccessKind,
+    pub value: usize,
+    pub size: Option<usize>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Node {
+    /// Empty if the node is unknown.
+    pub label: String,
+    /// All that it answers to: its number, its host names and its role.
+    pub names: Vec<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Interner {
+    pub all: Vec<String>,
+    indices: HashMap<String, usize>,
+}
+
+impl Table {
+    /// Tabulates the `chosen` ones of `all` operations, in their order.
+    pub fn new(chosen: &[&dyn Entry], all: &[&dyn Entry], names: &NodeNames) -> Table {
+        let reasons = Reasons::of(all);
+        let mut table = Table { is_logical: is_logical(all), ..Table::default() };
+        let mut nodes = Interner::default();
+        table.texts.index("");
+        for &op in chosen {
+            let facts = op.facts();
+            // The text of a transaction holds several values.
+            let [argument, result] = op
+                .texts(&op.excerpts(VALUE_CHARS))
+                .map(|text| table.texts.index(&head(&text, 3 * VALUE_CHARS)));
+            let start = table.accesses.len();
+            for access in op.accesses() {
+                table.accesses.push(TableAccess {
+                    key: table.keys.index(&tail(&access.key, NAME_CHARS)),
+                    kind: access.kind,
+                    value: table.texts.index(&tail(&access.value, VALUE_CHARS)),
+                    size: access.size,
+                });
+            }
+            table.rows.push(TableRow {
+                id: facts.id,
+                client: facts.client,
+                status: facts.status,
+                invoked_ns: facts.invoked_ns,
+                returned_ns: facts.returned_ns,
+                function: table.functions.index(&head(facts.function, VALUE_CHARS)),
+                node: nodes.index(facts.node.unwrap_or_default()),
+                argument,
+                result,
+                error: table.texts.index(&error_excerpt(op.error().unwrap_or_default(), NAME_CHARS)),
+                reason: reasons.get(op).map(|reason| table.reasons.index(reason)),
+                accesses: start..table.accesses.len(),
+            });
+        }
+        table.nodes = nodes.all.iter().map(|field| Node::new(field, names)).collect();
+        table
+    }
+}
+
+impl Node {
+    fn new(field: &str, names: &NodeNames) -> Node {
+        let label = tail(&names.label_of(field), NAME_CHARS);
+        let others = [label.clone(), tail(field, NAME_CHARS)].into_iter().filter(|name| !name.is_empty());
+        Node { names: others.chain(names.all_of(field)).collect(), label }
+    }
+}
+
+impl Interner {
+    pub fn index(&mut self, text: &str) -> usize {
+        if let Some(index) = self.find(text) {
+            return index;
+        }
+        self.indices.insert(text.to_owned(), self.all.len());
+        self.all.push(text.to_owned());
+        self.all.len() - 1
+    }
+
+    pub fn find(&self, text: &str) -> Option<usize> {
+        self.indices.get(text).copied()
+    }
+}
+
+pub(super) fn is_logical(entries: &[&dyn Entry]) -> bool {
+    let from_ns = entries.iter().map(|op| op.facts().invoked_ns).min().unwrap_or(0);
+    let until_ns = entries.iter().map(|op| op.facts().end_ns()).max().unwrap_or(0);
+    until_ns - from_ns < LOGICAL_GAP_MAX_NS * entries.len() as u64
+}

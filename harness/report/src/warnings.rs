@@ -1,0 +1,89 @@
+//! The warnings of a page: a line for each of the first below the verdict, and all of them in a pane, with their evidence.
+
+use std::fmt::Write;
+
+use ordeal_history::display::printable;
+use ordeal_results::artifacts::RunResult;
+
+use super::markup::{self, cell, sentence};
+
+/// The lines below the verdict. More would push the cause off the screen.
+const ALERTS_MAX: usize = 3;
+/// The stack traces on a page.
+const TRACES_MAX: usize = 20;
+
+/// The warnings that accompany the verdict.
+#[derive(Default)]
+pub(super) struct Warnings {
+    /// The gravest first.
+    lines: Vec<String>,
+    /// Advice on the next step.
+    advice: Vec<String>,
+    traces: Vec<Trace>,
+}
+
+/// The log lines that show a warning.
+struct Trace {
+    title: String,
+    lines: Vec<String>,
+}
+
+impl Warnings {
+    pub fn of_file(lines: &[String]) -> Self {
+        Warnings { lines: lines.to_vec(), ..Warnings::default() }
+    }
+
+    /// Includes the problems that the headline does not state. `filter` rewrites whatever may quote a log.
+    pub fn of_run(run: &RunResult, filter: &dyn Fn(String) -> String) -> Self {
+        let mut warnings = Warnings { advice: super::text::advice(run), ..Warnings::default() };
+        // The summary's first warnings are those with evidence. They tend to name the cause, so they lead.
+        let all = &run.summary.warnings;
+        let (with_evidence, others) = all.split_at(run.warning_details.len().min(all.len()));
+        warnings.lines.extend(with_evidence.iter().cloned().map(filter));
+        for problem in run.other_problems() {
+            warnings.lines.push(format!("{} (exit code {})", problem.text, problem.cause.code()));
+        }
+        warnings.lines.extend(others.iter().cloned().map(filter));
+        for weakness in run.weaknesses() {
+            warnings.lines.push(format!("weak: {}; try {}", weakness.reason, weakness.hint));
+        }
+        for detail in run.warning_details.iter().filter(|detail| !detail.log.is_empty()).take(TRACES_MAX) {
+            let lines = detail.log.iter().cloned().map(filter).collect();
+            warnings.traces.push(Trace { title: detail.message.clone(), lines });
+        }
+        warnings
+    }
+
+    /// Writes the lines below the verdict, which lead to the pane. Advice takes the room that the warnings leave.
+    pub fn alerts(&self, page: &mut String) {
+        let count = self.lines.len();
+        let mut alerts = Vec::new();
+        for (number, line) in (1..).zip(&self.lines) {
+            let label = if count > ALERTS_MAX {
+                format!("Warning {number} of {count}")
+            } else {
+                "Warning".to_owned()
+            };
+            alerts.push((label, line));
+        }
+        alerts.extend(self.advice.iter().map(|line| ("Next".to_owned(), line)));
+        if alerts.is_empty() {
+            return;
+        }
+        page.push_str("<ul id=\"alerts\">");
+        for (label, line) in alerts.iter().take(ALERTS_MAX) {
+            let _ = write!(page, "<li><a href=\"#warnings\"><b>{label}:</b> {}</a></li>", sentence(line));
+        }
+        page.push_str("</ul>\n");
+    }
+
+    /// Writes the content of the pane, which is empty if there is nothing to say.
+    pub fn section(&self, pane: &mut String) {
+        markup::list(pane, "Warnings", &self.lines);
+        for Trace { title, lines } in &self.traces {
+            let lines = Vec::from_iter(lines.iter().map(|line| sentence(&printable(line))));
+            let _ = writeln!(pane, "<p><b>{}</b></p><pre>{}</pre>", cell(title), lines.join("\n"));
+        }
+        markup::list(pane, "What to try next", &self.advice);
+    }
+}

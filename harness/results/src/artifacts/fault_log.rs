@@ -1,0 +1,148 @@
+//! Writes the events of faults, and reads their kinds back.
+//!
+//! Schedules, admin faults, episodes and scenarios all log through it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::Lock;
+use ordeal_cluster::{Evidence, NotVerified};
+use ordeal_lab::Link;
+use ordeal_plan::{Entry, Fault, FaultKind, KindSet};
+
+use super::{Event, EventLog, RunDir, StoreError};
+
+type Logged = Result<(), StoreError>;
+
+/// Identifies a fault in the log.
+pub struct FaultEntry {
+    pub number: usize,
+    pub kind: FaultKind,
+    pub name: String,
+}
+
+/// A fault that has begun.
+#[derive(Debug)]
+pub struct VerifiedFault {
+    pub number: usize,
+    pub kind: FaultKind,
+    /// The nodes and the links that it has hit, if it named them.
+    pub nodes: Vec<NodeId>,
+    pub links: BTreeSet<Link>,
+}
+
+/// The released [`Event`] has only the released kind.
+#[derive(serde::Serialize)]
+struct FaultEvent<'a> {
+    #[serde(flatten)]
+    event: &'a Event,
+    true_kind: &'a str,
+}
+
+/// A run's event log with the run's clock.
+#[derive(Clone, Copy)]
+pub struct FaultLog<'a> {
+    pub events: &'a EventLog,
+    /// Returns the nanoseconds since the run began.
+    pub now_ns: &'a (dyn Fn() -> u64 + Sync),
+}
+
+impl FaultLog<'_> {
+    /// Numbers a fault. Timed faults have their position in the plan instead.
+    pub fn next_number(self) -> usize {
+        self.events.faults.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Returns the evidence of an action that was requested at `asked_ns` and has just taken effect.
+    pub fn evidence(self, asked_ns: u64, proof: impl Into<String>) -> Evidence {
+        let now_ns = (self.now_ns)();
+        Evidence { asked_ns, applied_ns: now_ns, verified_ns: now_ns, proof: proof.into() }
+    }
+
+    /// `done` is the fault's line in the stored schedule.
+    pub fn began(
+        self,
+        FaultEntry { number: fault, kind, name }: FaultEntry,
+        links: BTreeSet<Link>,
+        evidence: Vec<Evidence>,
+        done: Option<Entry>,
+    ) -> Logged {
+        let verified = VerifiedFault { number: fault, kind, nodes: Vec::new(), links: BTreeSet::new() };
+        self.events.verified.locked().push(verified);
+        self.write(&Event::FaultBegan { fault, kind: kind.category(), name, links, evidence, done }, kind)
+    }
+
+    /// Records what a fault that has begun has hit.
+    pub fn hit(self, fault: usize, nodes: Vec<NodeId>, links: BTreeSet<Link>) {
+        if let Some(verified) = self.events.verified.locked().iter_mut().rfind(|it| it.number == fault) {
+            (verified.nodes, verified.links) = (nodes, links);
+        }
+    }
+
+    pub fn undone(self, fault: usize, evidence: Vec<Evidence>) -> Logged {
+        self.events.write(&Event::FaultUndone { fault, evidence })
+    }
+
+    pub fn missed(self, FaultEntry { number: fault, kind, name }: FaultEntry, reason: &str) -> Logged {
+        let (at_ns, reason) = ((self.now_ns)(), reason.to_owned());
+        self.write(&Event::FaultMissed { at_ns, fault, kind: kind.category(), name, reason }, kind)
+    }
+
+    /// Logs a fault of the plan that was not injected.
+    pub fn skipped(self, number: usize, fault: &Fault, reason: &str) -> Logged {
+        self.missed(FaultEntry { number, kind: fault.kind, name: fault.to_string() }, reason)
+    }
+
+    fn write(self, event: &Event, kind: FaultKind) -> Logged {
+        self.events.append(&FaultEvent { event, true_kind: kind.name() })
+    }
+}
+
+impl EventLog {
+    pub fn not_verified(&self, at_ns: u64, fault: Option<usize>, failed: &NotVerified) -> Logged {
+        let NotVerified { action, reason, .. } = failed.clone();
+        self.write(&Event::NotVerified { at_ns, fault, action, reason })
+    }
+}
+
+/// The kinds of the faults in an event log, by their numbers.
+#[derive(Debug, Default)]
+pub struct LoggedKinds(BTreeMap<usize, FaultKind>);
+
+impl LoggedKinds {
+    /// Reads them. A log that is missing or damaged is reported by the code that reads its events.
+    pub fn read(dir: &RunDir) -> LoggedKinds {
+        #[derive(serde::Deserialize)]
+        struct Line {
+            fault: usize,
+            true_kind: String,
+        }
+        let mut kinds = BTreeMap::new();
+        let log = std::fs::read(dir.events()).unwrap_or_default();
+        for line in String::from_utf8_lossy(&log).lines() {
+            if let Ok(Line { fault, true_kind }) = serde_json::from_str(line)
+                && let Some(kind) = FaultKind::find(&true_kind)
+            {
+                kinds.insert(fault, kind);
+            }
+        }
+        LoggedKinds(kinds)
+    }
+
+    /// Returns the kind of a fault. The logs of the first releases have only its `released` kind.
+    pub fn of(&self, number: usize, released: FaultKind) -> FaultKind {
+        self.0.get(&number).copied().unwrap_or(released)
+    }
+
+    /// Returns the kinds of all faults, skipped or not.
+    pub fn all(&self) -> KindSet {
+        self.0.values().copied().collect()
+    }
+
+    /// Returns the kinds behind a count of the summary.
+    pub fn counted_as(&self, released: FaultKind) -> KindSet {
+        let logged = self.all().filter(|kind| kind.category() == released);
+        if logged.is_empty() { KindSet::bases_of(&[released]) } else { logged }
+    }
+}

@@ -1,0 +1,93 @@
+//! `problems.json`: the typed problems of a run. The released `findings` of its summary are derived from them.
+
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::signature::{LOST, normalize, without_values};
+use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_system::external::commands;
+use serde::{Deserialize, Serialize};
+
+use super::rundir::{read_json, write_json};
+use super::workload::WorkloadRecord;
+use super::{AnomalyRecord, Effect, Finding, RunDir, RunVerdict, StoreError, Summary};
+
+const FILE: &str = "problems.json";
+const VERSION: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    version: u32,
+    problems: Vec<Problem>,
+}
+
+impl Summary {
+    /// Derives the findings and the exit code from these problems, and stores them. Nothing else sets the two.
+    pub fn set_problems(&mut self, mut problems: Vec<Problem>) -> Result<(), StoreError> {
+        problems.sort_by_key(|problem| problem.cause.rank());
+        self.findings = problems.iter().map(Finding::of).collect();
+        self.exit = self.findings.first().map_or(0, |first| first.code);
+        if problems.is_empty() {
+            return Ok(());
+        }
+        write_json(&self.run_dir().path().join(FILE), &Stored { version: VERSION, problems })
+    }
+}
+
+impl Finding {
+    pub(super) fn of(problem: &Problem) -> Finding {
+        Finding { code: problem.cause.code(), what: problem.text.clone() }
+    }
+}
+
+impl RunDir {
+    /// Reads the problems behind the findings of a summary. Those of an earlier release, or of a summary that a program
+    /// has changed, are rebuilt as far as its fields allow.
+    pub fn read_problems(&self, summary: &Summary) -> Vec<Problem> {
+        if let Ok(Stored { version: VERSION, problems }) = read_json(&self.path().join(FILE))
+            && problems.iter().map(Finding::of).eq(summary.findings.iter().cloned())
+        {
+            return problems;
+        }
+        let mut problems = Vec::new();
+        for Finding { code, what } in &summary.findings {
+            let problem = Problem::of(Cause::of_code(*code).unwrap_or(Cause::SetUp), what);
+            let kind = if problem.is_bug() { ProblemKind::Other } else { problem.kind };
+            problems.push(Problem { kind, name: kind.definition().name.to_owned(), ..problem });
+        }
+        problems.sort_by_key(|problem| problem.cause.rank());
+        if let (RunVerdict::NotLinearizable, Some(first)) = (summary.verdict, problems.first_mut()) {
+            let effect = self.read_diagnosis().and_then(|diagnosis| diagnosis.effect);
+            let workload = self.read_workload().ok().flatten();
+            *first = anomaly_problem(&first.text, summary.anomalies.first(), effect, workload.as_ref());
+        }
+        problems
+    }
+}
+
+/// Creates the problem of a history that has failed its check, from its gravest anomaly.
+pub fn anomaly_problem(
+    text: &str,
+    anomaly: Option<&AnomalyRecord>,
+    effect: Option<Effect>,
+    workload: Option<&WorkloadRecord>,
+) -> Problem {
+    let is_command = workload.is_some_and(|record| record.histories[0].workload == commands::WORKLOAD);
+    let mut problem =
+        Problem::new(if is_command { ProblemKind::Command } else { ProblemKind::Anomaly }, text);
+    let Some(anomaly) = anomaly else { return problem };
+    problem.name.clone_from(&anomaly.kind);
+    problem.at_ns = Some(anomaly.at_ns);
+    let loss = if effect == Some(Effect::Lost) { LOST } else { "" };
+    let problem = problem.with_symptom(&format!("{}{loss}", anomaly.kind));
+    // A workload's own checker names no anomaly, so its reason is the symptom.
+    let own = workload.and_then(|record| record.result.as_ref()?.own.as_ref());
+    let reason = own.filter(|own| own.valid == Some(false)).map(|own| without_values(own.reason()));
+    match reason.filter(|reason| !reason.is_empty()) {
+        Some(reason) => Problem { aliases: vec![problem.signature.clone()], ..problem }.with_symptom(&reason),
+        None => problem,
+    }
+}
+
+/// Like [`anomaly_problem`], for a further history of a run that has failed already.
+pub fn further_anomaly_problem(text: &str, anomaly: &AnomalyRecord) -> Problem {
+    anomaly_problem(text, Some(anomaly), None, None).with_symptom(&normalize(&anomaly.kind).to_lowercase())
+}

@@ -1,0 +1,379 @@
+//! Checks the history of a run, and combines the result with everything else that the run recorded.
+
+use ordeal_history::{Budget, History, Progress, Report, Verdict};
+use ordeal_lab::LabKind;
+use ordeal_lab::net::impairment::{JOURNAL, Window};
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::signature::{normalize, signature};
+use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_plan::{FaultKind, Plan, has_episodes};
+
+use super::availability::{RequestLog, split};
+use super::history_check::HistoryCheck;
+use super::metrics::{Metrics, metrics, window};
+use super::requests::requests;
+use super::require::{Required, check_requirements};
+use super::stop::{self, SavedFile};
+use super::untested::no_effect_warning;
+use super::workload::{RunCheck, check_run};
+use super::{check as words, dead_threads, diagnosis, kept_promise};
+use crate::artifacts::fault_log::LoggedKinds;
+use crate::artifacts::{
+    Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Measure, RunDir, RunResult, RunVerdict,
+    SUMMARY_VERSION, StoreError, Summary, Warning, WarningKind, WireCounts, anomaly_problem, spans,
+};
+
+/// Measurements from the end of a run that its files do not hold.
+#[derive(Debug, Default)]
+pub struct RunStats {
+    /// The time that the cluster took to serve again.
+    pub recovery_ms: Option<u64>,
+    /// The number of keys that could not be read at the end.
+    pub keys_unread: usize,
+}
+
+/// The facts about a run that its files do not hold.
+#[derive(Debug, Default)]
+pub struct RunFacts {
+    /// The reasons for failure found so far.
+    pub causes: Vec<(Cause, String)>,
+    /// The name of the system under test.
+    pub system: String,
+    /// The network backend.
+    pub lab: Option<LabKind>,
+    /// The reason for choosing that backend.
+    pub lab_reason: String,
+    /// Whether the recording ended early. The missing part may contain a violation.
+    pub broke_off: bool,
+    /// The number of operations that must complete.
+    pub require_ops: Option<usize>,
+    /// Measurements from the end of the run.
+    pub stats: RunStats,
+    /// A scenario's measurements and limits.
+    pub measures: Vec<Measure>,
+    /// A scenario's traffic counts.
+    pub wire: Option<WireCounts>,
+}
+
+/// Everything that a report shows.
+pub struct Concluded {
+    /// The result.
+    pub summary: Summary,
+    /// The plan.
+    pub plan: Plan,
+    /// The history of the clients.
+    pub history: History,
+    /// The event log.
+    pub events: Vec<Event>,
+    /// Throughput and latency.
+    pub figures: Metrics,
+    /// The checker's report.
+    pub report: Report,
+    /// The nodes' diagnostics, if the run was stopped at a violation.
+    pub kept: Vec<SavedFile>,
+    /// The packets around the most relevant time, if any were recorded.
+    pub packets: Option<Window>,
+}
+
+/// The finding for a system that never replied.
+const NO_COMPLETED_OPERATIONS: &str = "no operation has a known outcome";
+/// The limits of a packet diagram that stays readable.
+const PACKETS_MAX: usize = 150;
+const PACKETS_REACH_NS: u64 = 250_000_000;
+
+/// Returns the packets in flight around a time of the run.
+#[must_use]
+pub fn packets_around(dir: &RunDir, around_ns: u64) -> Option<Window> {
+    Window::read(&dir.path().join(JOURNAL), around_ns, PACKETS_REACH_NS, PACKETS_MAX)
+}
+
+/// Returns the packets around the first violation, or else around the start of the first packet fault.
+fn relevant_packets(dir: &RunDir, summary: &Summary, events: &[Event]) -> Option<Window> {
+    let violation = summary.stopped.as_ref().map(|stop| stop.returned_ns);
+    let violation = violation.or_else(|| Some(summary.anomalies.first()?.at_ns));
+    let spans = spans(events);
+    let impaired = spans.iter().find(|span| span.kind == FaultKind::Packets).map(FaultSpan::verified_ns);
+    packets_around(dir, violation.or(impaired)?)
+}
+
+/// Checks the history of a run and assembles its result.
+///
+/// # Errors
+/// If a file of the run is missing or damaged.
+pub fn conclude(
+    dir: &RunDir,
+    facts: RunFacts,
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<Concluded> {
+    conclude_run(dir, facts, Vec::new(), false, budget, progress)
+}
+
+/// Like [`conclude`], with the `problems` found so far. If the workload `is_complete`, its history is judged whatever
+/// else has failed, such as a node.
+pub fn conclude_run(
+    dir: &RunDir,
+    mut facts: RunFacts,
+    mut problems: Vec<Problem>,
+    is_complete: bool,
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<Concluded> {
+    let (plan, events) = (dir.read_plan()?, dir.read_events()?);
+    let mut check = check_run(dir, &spans(&events), budget, true, progress)?;
+    add_kept_promise(dir, &mut check, &spans(&events), budget);
+    let warnings = detailed_warnings(dir, &events);
+    // The wait was cut short for a violation. If the final check has not confirmed that, the run must not pass.
+    if let Some(cut) = warnings.iter().find(|warning| warning.kind == WarningKind::RecoveryCutShort)
+        && check.checked.report.verdict == Verdict::Valid
+        && !has(&problems, Cause::NotLinearizable)
+    {
+        problems.push(Problem::new(ProblemKind::Undecided, cut.sentence()));
+    }
+    problems.extend(facts.causes.drain(..).map(|(cause, text)| Problem::of(cause, text)));
+    // A full disk must not hide a finding.
+    let workload_error = check.record.as_ref().and_then(|record| dir.write_workload(record).err());
+    let results_error = check.results.as_ref().and_then(|results| dir.write_results(results).err());
+    let text = |error: StoreError| error.to_string();
+    let errors = [workload_error.map(text), check.error.clone(), results_error.map(text)];
+    problems.extend(errors.into_iter().flatten().map(|error| Problem::new(ProblemKind::SetUp, error)));
+    // A test that ended early has not checked enough to be valid.
+    let has_ended_early = has(&problems, Cause::SetUp) || (!is_complete && !problems.is_empty());
+    facts.broke_off |= check.needs_whole_run && has_ended_early;
+    if !facts.broke_off {
+        problems.extend(check.problems.iter().cloned());
+    }
+    let checked = &check.checked;
+    let run_metrics = metrics(&checked.history, window(&events, &checked.history));
+    let unavailability = unavailability(&plan, &events, &*requests(dir, &checked.history)?);
+    let kinds = LoggedKinds::read(dir);
+    let required =
+        check_requirements(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default(), &kinds);
+    let verdict = verdict(&facts, &check, &problems);
+    add_problems_of_history(&mut problems, &check, &events);
+    problems.extend(missed_limits(&facts, &run_metrics, &required));
+    for problem in &mut problems {
+        if let (Some(scenario), Cause::Requirement | Cause::Availability) = (&plan.scenario, problem.cause) {
+            problem.signature =
+                signature(problem.cause, &format!("{scenario}: {}", normalize(&problem.message)));
+        }
+    }
+    problems.sort_by_key(|problem| problem.cause.rank());
+    let mut summary = summarize(dir, &plan, facts, verdict, &check, &events, &run_metrics);
+    summary.sentence = sentence(verdict, &check, problems.first());
+    // If set-up failed, warnings about faults that never happened would only be noise.
+    if !checked.history.operations.is_empty() || !has(&problems, Cause::SetUp) {
+        summary.warnings = run_warnings(checked, &required, &events, &summary.faults, &kinds);
+    }
+    summary.warnings.splice(..0, warnings.iter().map(Warning::sentence));
+    // Without the file, the problems are rebuilt from the findings.
+    let _ = summary.set_problems(problems);
+    summary.availability = unavailability.map(Availability::of);
+    if summary.availability.as_ref().is_some_and(|availability| availability.faults_count > 0)
+        && let Some(split) = split::of_run(dir, &checked.history, &events, plan.settings.shards)
+    {
+        // Without the file, only the metrics of all operations are shown.
+        let _ = dir.write_split_availability(&split);
+    }
+    // Without the file, the diagnosis is computed when it is needed.
+    let _ = diagnosis::of_run(&RunResult::of(&summary), Some(&check)).map(|it| dir.write_diagnosis(&it));
+    let (history, report, kept) = (check.checked.history, check.checked.report, stop::saved_files(dir));
+    let packets = relevant_packets(dir, &summary, &events);
+    Ok(Concluded { summary, plan, history, events, figures: run_metrics, report, kept, packets })
+}
+
+/// Loads a finished run. The history is checked again for the linearizations and counterexamples that the
+/// report draws, but the stored verdict is kept.
+///
+/// # Errors
+/// If a file of the run is missing or damaged.
+pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
+    let (plan, events) = (dir.read_plan()?, dir.read_events()?);
+    let HistoryCheck { history, report, .. } =
+        check_run(dir, &[], &Budget::default(), false, &|_| {})?.checked;
+    // The caller may have read the summary from another place.
+    summary.dir = dir.path().display().to_string();
+    let run_metrics = metrics(&history, window(&events, &history));
+    summary.availability = unavailability(&plan, &events, &*requests(dir, &history)?).map(Availability::of);
+    let packets = relevant_packets(dir, &summary, &events);
+    Ok(Concluded {
+        summary,
+        plan,
+        history,
+        events,
+        figures: run_metrics,
+        report,
+        kept: stop::saved_files(dir),
+        packets,
+    })
+}
+
+/// After a violation that needs no fault, notes the strongest promise that the history keeps.
+fn add_kept_promise(dir: &RunDir, check: &mut RunCheck, spans: &[FaultSpan], budget: &Budget) {
+    if check.checked.report.verdict == Verdict::Invalid
+        && kept_promise::needs_no_fault(dir, &check.anomalies, spans)
+        && let Some(result) = check.record.as_mut().and_then(|record| record.result.as_mut())
+    {
+        result.strongest_kept = kept_promise::of_run(dir, result.history, budget);
+    }
+}
+
+/// Adds the warnings that the logs give to those that the run has stored, and returns all.
+fn detailed_warnings(dir: &RunDir, events: &[Event]) -> Vec<Warning> {
+    for warning in dead_threads::warnings(dir, events) {
+        // A warning must not change the result, even if the disk is full.
+        let _ = dir.add_warning(warning);
+    }
+    dir.read_warnings()
+}
+
+/// Returns the availability around each fault, or `None` for a scenario, whose clients do not run
+/// continuously.
+fn unavailability(plan: &Plan, events: &[Event], history: &History) -> Option<Vec<FaultUnavailability>> {
+    let mut requests = RequestLog::default();
+    requests.add(history, plan.settings.shards);
+    plan.scenario.is_none().then(|| requests.of_run(events))
+}
+
+fn has(problems: &[Problem], cause: Cause) -> bool {
+    problems.iter().any(|problem| problem.cause == cause)
+}
+
+/// Returns the verdict on the history, given the problems that were found outside it.
+fn verdict(facts: &RunFacts, check: &RunCheck, problems: &[Problem]) -> RunVerdict {
+    let report = &check.checked.report;
+    match words::run_verdict(report.verdict, report.counts.known()) {
+        RunVerdict::NotLinearizable => RunVerdict::NotLinearizable,
+        // An invariant that the nodes violated is as conclusive as an anomaly in the history.
+        _ if has(problems, Cause::NotLinearizable) => RunVerdict::Unsafe,
+        RunVerdict::Valid if facts.broke_off || has(problems, Cause::Undecided) => RunVerdict::NotJudged,
+        RunVerdict::Unknown if facts.broke_off && check.needs_whole_run => RunVerdict::NotJudged,
+        verdict => verdict,
+    }
+}
+
+fn sentence(verdict: RunVerdict, check: &RunCheck, first: Option<&Problem>) -> String {
+    match (verdict, first) {
+        (RunVerdict::NotLinearizable, _) if !check.anomalies.is_empty() => check.headline.clone(),
+        (RunVerdict::Unsafe, Some(first)) if first.output.len() == 1 => words::full_stop(&first.headline()),
+        (RunVerdict::Unsafe | RunVerdict::NotJudged, Some(first)) => words::full_stop(&first.text),
+        (RunVerdict::NotJudged, None) => words::full_stop(NO_COMPLETED_OPERATIONS),
+        (RunVerdict::Valid, _) => {
+            words::full_stop(&counting_completed(&check.headline, &check.checked.report))
+        }
+        _ => words::full_stop(&check.headline),
+    }
+}
+
+/// Returns a summary that still lacks its sentence, its warnings and its problems.
+fn summarize(
+    dir: &RunDir,
+    plan: &Plan,
+    facts: RunFacts,
+    verdict: RunVerdict,
+    check: &RunCheck,
+    events: &[Event],
+    metrics: &Metrics,
+) -> Summary {
+    let checked = &check.checked;
+    Summary {
+        version: SUMMARY_VERSION,
+        run: dir.name(),
+        dir: dir.path().display().to_string(),
+        verdict,
+        sentence: String::new(),
+        exit: 0,
+        findings: Vec::new(),
+        scenario: plan.scenario.clone(),
+        system: facts.system,
+        lab: facts.lab,
+        lab_reason: facts.lab_reason,
+        settings: plan.settings.clone(),
+        require_ops: facts.require_ops,
+        clients_ms: (metrics.until_ns - metrics.from_ns) / 1_000_000,
+        operations: metrics.operations,
+        ok_per_s: metrics.ok_per_s,
+        latency_ms: metrics.latency,
+        gap_longest_ms: metrics.gap_longest_ms,
+        keys: check.keys,
+        keys_unread: facts.stats.keys_unread,
+        availability: None,
+        stopped: stop::stop_of(events).cloned(),
+        recovery_ms: facts.stats.recovery_ms,
+        check_ms: checked.report.elapsed_ms,
+        anomalies_count: checked.report.anomalies.len().max(check.anomalies.len()),
+        anomalies: check.anomalies.clone(),
+        warnings: Vec::new(),
+        faults: fault_counts(plan, events, &spans(events)),
+        measures: facts.measures,
+        wire: facts.wire,
+    }
+}
+
+/// A checker counts all that it was given, but an operation that did not complete shows next to nothing.
+fn counting_completed(sentence: &str, report: &Report) -> String {
+    ["operations", "transactions"].iter().fold(sentence.to_owned(), |sentence, noun| {
+        let (all, completed) = (report.counts.operations, report.counts.ok);
+        sentence.replacen(&format!(" {all} {noun}"), &format!(" {completed} completed {noun}"), 1)
+    })
+}
+
+/// Returns the warnings that accompany the verdict.
+fn run_warnings(
+    checked: &HistoryCheck,
+    required: &Required,
+    events: &[Event],
+    faults: &[FaultCount],
+    kinds: &LoggedKinds,
+) -> Vec<String> {
+    let mut run_warnings = [&checked.warnings[..], &required.untested, &stop::warnings(events)].concat();
+    run_warnings.extend(faults.iter().filter_map(|count| no_effect_warning(count, kinds)));
+    run_warnings
+}
+
+/// The checker's verdict is the headline, so it precedes the other problems with its exit code.
+fn add_problems_of_history(problems: &mut Vec<Problem>, check: &RunCheck, events: &[Event]) {
+    let RunCheck { checked: HistoryCheck { report, .. }, headline, anomalies, record, .. } = check;
+    match report.verdict {
+        // Nothing was checked. Report that, unless another problem explains it.
+        Verdict::Valid if report.counts.known() == 0 && problems.is_empty() => {
+            problems.push(Problem::new(ProblemKind::Undecided, NO_COMPLETED_OPERATIONS));
+        }
+        Verdict::Valid => {}
+        Verdict::Invalid => {
+            let effect = check.impact.as_ref().and_then(diagnosis::effect);
+            problems.insert(0, anomaly_problem(headline, anomalies.first(), effect, record.as_ref()));
+        }
+        Verdict::Unknown => problems.insert(0, Problem::new(ProblemKind::Undecided, headline)),
+    }
+    let contradiction = stop::stop_of(events).and_then(|stop| stop::contradiction(stop, report));
+    problems.extend(contradiction.map(|text| Problem::new(ProblemKind::Internal, text)));
+}
+
+fn missed_limits(facts: &RunFacts, metrics: &Metrics, required: &Required) -> Vec<Problem> {
+    let mut problems =
+        Vec::from_iter(required.broken.iter().map(|text| Problem::new(ProblemKind::Availability, text)));
+    let completed = metrics.operations.completed;
+    if let Some(least) = facts.require_ops.filter(|least| completed < *least) {
+        let text = format!("{completed} operations completed, but {least} are required");
+        problems.push(Problem::new(ProblemKind::Requirement, text));
+    }
+    problems
+}
+
+/// Counts the planned and verified faults of each kind.
+fn fault_counts(plan: &Plan, events: &[Event], spans: &[FaultSpan]) -> Vec<FaultCount> {
+    // Scripts and episodes choose their faults as they run.
+    let is_reactive = plan.scenario.is_some() || has_episodes(&plan.entries);
+    let counts = FaultKind::families().map(|kind| {
+        let of_kind = || spans.iter().filter(move |span| span.kind == kind);
+        let verified = of_kind().count();
+
+        let undone = of_kind().filter(|span| !span.undone.is_empty()).count();
+        let missed = |event: &&Event| matches!(event, Event::FaultMissed { kind: of, .. } if *of == kind);
+        let missed = events.iter().filter(missed).count();
+        let planned = if is_reactive { verified + missed } else { plan.count(kind) };
+        FaultCount { kind, planned, verified, undone, missed }
+    });
+    counts.filter(|count| count.planned > 0).collect()
+}

@@ -1,0 +1,168 @@
+//! Assembles the diagnosis of a failure: its kinds, its effect on the data, and what was unusual at the time.
+
+use ordeal_base::mask;
+use ordeal_history::Budget;
+use ordeal_output::exit::Cause;
+
+use super::check::{DIVERGENT, LOST_WRITE, STALE_READ, is_stale};
+use super::impact::Impact;
+use super::kind_counts::{KindCounts, tally};
+use super::log_clues::Search;
+use super::mentions::Subject;
+use super::workload::{RunCheck, check_run};
+use crate::artifacts::{
+    DIAGNOSIS_VERSION, Diagnosis, Effect, Incident, IncidentKind, RunDir, RunResult, RunVerdict, Summary,
+    spans,
+};
+
+const INCIDENTS_MAX: usize = 8;
+/// The shortest window. The cause of a stale read, such as an election, may precede the write that it misses.
+const WINDOW_NS_MIN: u64 = 1_000_000_000;
+/// The window of a failure that no operation shows.
+const BEFORE_FAILURE_NS: u64 = 5_000_000_000;
+/// A line may arrive a little after the reply that it explains.
+const LOG_DELAY_NS: u64 = 20_000_000;
+
+/// Returns the diagnosis of a run that has a violation or a crash. That of an earlier release is computed now.
+#[must_use]
+pub fn diagnosis(summary: &Summary) -> Option<Diagnosis> {
+    RunResult::of(summary).diagnosed().diagnosis
+}
+
+impl RunResult {
+    /// Gives a run with a violation or a crash its diagnosis, even if it has stored none. Other runs have none.
+    #[must_use]
+    pub fn diagnosed(mut self) -> RunResult {
+        if !self.is_bug() {
+            self.diagnosis = None;
+        } else if self.diagnosis.is_none()
+            && let Ok(events) = self.dir.read_events()
+        {
+            // A run may have been stored without its history.
+            let check = check_run(&self.dir, &spans(&events), &Budget::default(), false, &|_| {}).ok();
+            self.diagnosis = of_run(&self, check.as_ref());
+        }
+        self
+    }
+}
+
+/// Diagnoses the anomalies of a history. With its `run`, that includes the faults and the logs.
+#[must_use]
+pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -> Diagnosis {
+    for violation in impact.lasting.iter().filter(|it| it.kind == impact.lead.kind || it.kind == DIVERGENT) {
+        counts.entry(violation.kind.to_owned()).or_insert(violation.count);
+    }
+    let effect = effect(impact);
+    let lead = match effect {
+        Some(Effect::Lost) => LOST_WRITE,
+        Some(Effect::Divergent) => DIVERGENT,
+        _ => &impact.lead.kind,
+    };
+    let others = counts.keys().map(String::as_str).chain(impact.lasting.iter().map(|it| it.kind));
+    let mut diagnosis = Diagnosis {
+        version: DIAGNOSIS_VERSION,
+        effect,
+        sentence: impact.sentence.clone(),
+        observations: impact.observations.clone(),
+        ..Diagnosis::default()
+    };
+    std::iter::once(lead).chain(others).for_each(|kind| add_kind(&mut diagnosis, kind));
+    (diagnosis.counts, (diagnosis.from_ns, diagnosis.until_ns)) = (counts, impact.window_ns);
+    if let Some(run) = run {
+        diagnosis.suspects_ns.clone_from(&impact.fault_starts_ns);
+        add_context(&mut diagnosis, run, &impact.subject);
+    }
+    diagnosis
+}
+
+pub(super) fn effect(impact: &Impact) -> Option<Effect> {
+    impact.effect.or_else(|| effect_of(&impact.lead.kind).filter(|_| impact.observations.is_empty()))
+}
+
+pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Diagnosis> {
+    let RunResult { dir, summary, problems, .. } = result;
+    if !result.is_bug() {
+        return None;
+    }
+    let incidents = dir.incidents();
+    let failure_ns = incidents.iter().find(|it| it.kind == IncidentKind::Failure).map(|it| it.at_ns);
+    let examined = check.and_then(|check| Some((check.impact.clone()?, check.counts.clone())));
+    let stored = || {
+        let impact = Impact::of_record(summary.anomalies.first()?, &Default::default(), &[]);
+        Some((impact, tally(summary.anomalies.iter().map(|anomaly| (&*anomaly.kind, 1)))))
+    };
+    let mut diagnosis = match examined.or_else(stored) {
+        Some((impact, counts)) => diagnose(&impact, counts, Some(dir)),
+        None => {
+            // A broken invariant ends the faults.
+            let is_fault = |it: &&Incident| matches!(it.kind, IncidentKind::Healing | IncidentKind::Restart);
+            let healed_ns = incidents.iter().rfind(is_fault).or(incidents.last()).map_or(0, |it| it.at_ns);
+            let until_ns = failure_ns.unwrap_or(healed_ns);
+            let from_ns = until_ns.saturating_sub(BEFORE_FAILURE_NS);
+            let mut diagnosis =
+                Diagnosis { version: DIAGNOSIS_VERSION, from_ns, until_ns, ..Diagnosis::default() };
+            add_context(&mut diagnosis, dir, &Subject::default());
+            diagnosis
+        }
+    };
+    // The first problem of a run with an anomaly is that anomaly.
+    for problem in problems.iter().skip((summary.verdict == RunVerdict::NotLinearizable).into()) {
+        if problem.cause == Cause::NotLinearizable {
+            add_kind(&mut diagnosis, &mask::template(&problem.message));
+        } else if problem.cause == Cause::Cluster {
+            add_kind(&mut diagnosis, if failure_ns.is_some() { "node failure" } else { "cluster failure" });
+        }
+    }
+    Some(diagnosis)
+}
+
+/// Returns the effect that the name of an anomaly states.
+pub(super) fn effect_of(kind: &str) -> Option<Effect> {
+    match kind {
+        LOST_WRITE | "lost element" | "lost message" | "lost add" => Some(Effect::Lost),
+        DIVERGENT | "divergent final reads" => Some(Effect::Divergent),
+        _ => None,
+    }
+}
+
+fn add_kind(diagnosis: &mut Diagnosis, kind: &str) {
+    // Which of the two a stale replica shows first is chance.
+    let kind = if is_stale(kind) { STALE_READ } else { kind };
+    if diagnosis.kinds.iter().all(|existing| existing != kind) {
+        diagnosis.kinds.push(kind.to_owned());
+    }
+}
+
+/// Adds the incidents and the log lines of the window. The faults of the headline come before any other incident.
+fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, subject: &Subject) {
+    let until_ns = diagnosis.until_ns;
+    let from_ns = diagnosis.from_ns.min(until_ns.saturating_sub(WINDOW_NS_MIN));
+    let mut incidents = dir.incidents();
+    let is_named = |it: &Incident| diagnosis.is_suspect(it);
+    incidents.retain(|it| {
+        // A crash or an election has lasting effects. Other faults that ended before the write only distract.
+        let is_brief = matches!(it.kind, IncidentKind::Fault | IncidentKind::Healing);
+        let start_ns =
+            if is_brief && !diagnosis.observations.is_empty() { diagnosis.from_ns } else { from_ns };
+        is_named(it) || (it.at_ns <= until_ns && it.until_ns >= start_ns && it.kind != IncidentKind::Phase)
+    });
+    // In a long window, the cause is most likely near the write or near the failure.
+    incidents.sort_by_key(|it| {
+        (!is_named(it), it.kind, it.at_ns.abs_diff(diagnosis.from_ns).min(it.at_ns.abs_diff(until_ns)))
+    });
+    diagnosis.incidents_omitted = incidents.len().saturating_sub(INCIDENTS_MAX);
+    incidents.truncate(INCIDENTS_MAX);
+    incidents.sort_by_key(|incident| incident.at_ns);
+    diagnosis.incidents = incidents;
+    diagnosis.stalls = super::stalls::suspects(dir.read_stalls(), from_ns, until_ns);
+
+    // A node may react to a suspect fault at once, long before the write.
+    let search = Search {
+        subject,
+        from_ns: diagnosis.suspects_ns.iter().copied().fold(from_ns, u64::min),
+        until_ns: diagnosis.suspects_ns.iter().copied().fold(until_ns, u64::max).saturating_add(LOG_DELAY_NS),
+        faults: &spans(&dir.read_events().unwrap_or_default()),
+        is_node_odd: diagnosis.effect != Some(Effect::Lost) && !diagnosis.observations.is_empty(),
+    };
+    diagnosis.rare_lines = search.clues(dir.log_lines(Vec::new()));
+}

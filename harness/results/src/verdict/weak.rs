@@ -1,0 +1,339 @@
+//! Decides whether a run that passed tested so little that its verdict must say so.
+
+use std::collections::BTreeSet;
+
+use ordeal_plan::{Entry, Fault, FaultKind, KindSet, Options, Role, Settings, TIME_MS_MAX, Victims, seconds};
+use ordeal_system::NodeRole;
+use ordeal_system::external::commands::Kind;
+
+use super::Concluded;
+use crate::artifacts::fault_log::LoggedKinds;
+use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
+
+/// The smallest share of operations that must complete, in percent. Followers may refuse most of the others.
+const COMPLETED_PERCENT_MIN: usize = 15;
+/// Fewer completed operations are too few, unless the rate and the time ask for no more.
+const COMPLETED_MIN: usize = 100;
+/// The skipped faults that a weakness names, so that it fits a few lines. The coverage has all.
+const SKIPPED_NAMED_MAX: usize = 3;
+const NO_FAULTS: &str = "no-faults";
+
+/// The coverage that a run was meant to have.
+pub struct Expected {
+    /// The kinds that its plan injects, given enough time.
+    pub kinds: KindSet,
+    /// Whether another node can take over from a leader.
+    pub fails_over: bool,
+    /// The names of the user's own episodes.
+    pub own_episodes: Vec<&'static str>,
+    pub states: ExpectedStates,
+    /// Whether every episode was to have a turn.
+    pub is_time_auto: bool,
+    /// Whether a weak run fails.
+    pub is_required: bool,
+    /// Whether a flag or a file asks for speed 1, as that of a system that does not work faster must.
+    pub keeps_real_time: bool,
+}
+
+/// The states that a run is weak without.
+#[derive(Default)]
+pub struct ExpectedStates {
+    pub names: Vec<String>,
+    /// Whether a follower should have installed a snapshot.
+    pub installation: bool,
+}
+
+pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Vec<Weakness> {
+    let time = &match has_drawn_episodes(run) && !expected.is_time_auto {
+        true => "--time auto".to_owned(),
+        false => format!("--time {}s", (3 * run.summary.settings.time_ms).min(TIME_MS_MAX).div_ceil(1_000)),
+    };
+    let failover = no_failover(coverage, run, time).filter(|_| expected.fails_over);
+    let operations =
+        few_operations(run.summary.operations, &run.summary.settings, coverage.lowest_rate, time);
+    [
+        coverage.speed.as_ref().and_then(|speed| speed.too_high.clone()),
+        failover,
+        skipped_faults(coverage),
+        missing_faults(coverage, expected, &run.summary, time),
+        super::roles::spared_roles(coverage, time),
+        super::roles::idle_faults(coverage, run, time),
+        unreached_episodes(coverage, expected, time),
+        unreached_states(coverage, &expected.states, time),
+        unfired_triggers(coverage),
+        super::stalls::missing_stalls(coverage),
+        unconfirmed_restart(coverage),
+        unchecked_recovery(coverage, &run.summary),
+        short_episodes(coverage, time),
+        missing_episodes(coverage, run, time).filter(|_| expected.is_time_auto),
+        // The speed of commands is their own.
+        operations.filter(|_| coverage.commands.is_none()),
+        unfinished_commands(coverage, time),
+        early_commands(coverage),
+        no_victim(coverage, &run.summary),
+        unreadable_assertions(coverage),
+        incomplete_assertions(coverage),
+        super::require::unmeasured(coverage, &run.summary),
+        closed_client_port(coverage),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+/// Returns advice for a run that passed with few episodes, unless its weaknesses give the same.
+pub fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<String> {
+    let is_new = coverage.weak.iter().all(|it| !it.hint.contains("--time auto") && it.kind != NO_FAULTS);
+    (has_tested_little(coverage, run) && is_new && has_drawn_episodes(run) && !expected.is_time_auto)
+        .then(|| "try --time auto, which gives every episode a turn".to_owned())
+}
+
+/// Returns a higher speed for a run that passed with few episodes or is weak, if it waited for timers.
+pub fn speed_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<u32> {
+    if expected.keeps_real_time || !has_tested_little(coverage, run) || run.summary.run_dir().is_routed() {
+        return None;
+    }
+    // A higher speed would leave even more outcomes unknown.
+    let Operations { completed, unknown, .. } = run.summary.operations;
+    if unknown > completed {
+        return None;
+    }
+    super::speed::suggested(coverage, run.summary.clients_ms)
+}
+
+fn has_tested_little(coverage: &Coverage, run: &Concluded) -> bool {
+    coverage.episodes.len() < Options::EPISODES_MIN.min(run.plan.entries.len()) || !coverage.weak.is_empty()
+}
+
+fn has_drawn_episodes(run: &Concluded) -> bool {
+    run.plan.entries.iter().any(Entry::is_untimed_episode)
+}
+
+fn missing_episodes(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
+    let mut names =
+        BTreeSet::from_iter(run.plan.entries.iter().filter_map(|entry| Some(entry.episode()?.name.clone())));
+    names.retain(|name| coverage.episodes.iter().all(|episode| episode.name != *name));
+    let names = Vec::from_iter(names).join(", ");
+    (!names.is_empty()).then(|| weakness("missing-episodes", format!("no time for {names}"), time))
+}
+
+fn no_failover(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
+    if coverage.failovers + coverage.leader_changes > 0 {
+        return None;
+    }
+    let has_probe = run.events.iter().any(|event| matches!(event, Event::Leader { .. }));
+    let timed = run.events.iter().filter_map(|event| match event {
+        Event::FaultBegan {
+            kind: FaultKind::Kill | FaultKind::Pause | FaultKind::Partition, done, ..
+        } => done.as_ref(),
+        _ => None,
+    });
+    let on_leader = timed.filter(|entry| entry.fault().is_some_and(hits_leader));
+    let longest_ms = coverage.leaderless_ms.or(on_leader.map(|it| it.for_ms).max().filter(|_| has_probe))?;
+    let victim = if has_probe { "the leader" } else { "a node" };
+    let (failover_s, probe) =
+        ((2 * longest_ms).div_ceil(1_000).max(1), if has_probe { "" } else { ", a [leader] probe" });
+    let flags = match coverage.episodes.is_empty() {
+        true => "longer faults".to_owned(),
+        false => format!("{time}, --failover {failover_s}s"),
+    };
+    Some(weakness(
+        "no-failover",
+        format!("no failover, although {victim} was gone for up to {}", seconds(longest_ms / 100 * 100)),
+        format!("{flags}{probe}, or `fails_over = false` in the system file"),
+    ))
+}
+
+fn missing_faults(
+    coverage: &Coverage,
+    expected: &Expected,
+    summary: &Summary,
+    time: &str,
+) -> Option<Weakness> {
+    let kinds = expected.kinds.filter(|kind| !coverage.verified_kinds().can_inject(kind));
+    if kinds.is_empty() {
+        return None;
+    }
+    let names = kinds.names();
+    let were_skipped = kinds.difference(LoggedKinds::read(&summary.run_dir()).all()).is_empty();
+    let hint = if were_skipped || coverage.episodes.is_empty() {
+        "`ordeal show`, which says why they were skipped, and a longer --time".to_owned()
+    } else {
+        format!("{time}, or --first {}", names.join(","))
+    };
+    Some(weakness("missing-faults", format!("never injected: {kinds}"), hint))
+}
+
+fn skipped_faults(coverage: &Coverage) -> Option<Weakness> {
+    let skipped = &coverage.skipped_faults;
+    if skipped.is_empty() {
+        return None;
+    }
+    let (named, others) = skipped.split_at(skipped.len().min(SKIPPED_NAMED_MAX));
+    let mut reason = format!("skipped: {}", named.join("; "));
+    if !others.is_empty() {
+        reason += &format!("; and {} more", others.len());
+    }
+    Some(weakness("skipped-faults", reason, "other times or nodes for those lines of the schedule"))
+}
+
+/// A built-in episode tries a goal that a correct system may refuse, but the user's own is the point of the test.
+fn unreached_episodes(coverage: &Coverage, expected: &Expected, time: &str) -> Option<Weakness> {
+    let describe = |name: &&str| {
+        let turns = Vec::from_iter(coverage.episodes.iter().filter(|episode| episode.name == *name));
+        let first = turns.first().filter(|_| turns.iter().all(|turn| !turn.reached))?;
+        Some(format!("{name} ({})", first.missing.as_deref().unwrap_or("it injected no fault")))
+    };
+    let unreached = Vec::from_iter(expected.own_episodes.iter().filter_map(describe)).join(", ");
+    let hint = format!("{time} or shorter waits if it ran out of time; coverage.json has its steps");
+    (!unreached.is_empty())
+        .then(|| weakness("unreached-episodes", format!("never reached: {unreached}"), hint))
+}
+
+fn unreached_states(coverage: &Coverage, expected: &ExpectedStates, time: &str) -> Option<Weakness> {
+    let is_unreached = |name: &&str| coverage.states.get(*name).is_none_or(|count| count.under_faults == 0);
+    let mut names = Vec::from_iter(expected.names.iter().map(String::as_str).filter(is_unreached));
+    if expected.installation && coverage.snapshots_installed == Some(0) {
+        names.push("snapshot installation");
+    }
+    let hint = format!("{time}, or settings that make it more frequent; docs/rare-states.md explains them");
+    (!names.is_empty()).then(|| {
+        weakness("unreached-states", format!("never seen under a fault: {}", names.join(", ")), hint)
+    })
+}
+
+fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {
+    (!coverage.unfired_triggers.is_empty()).then(|| {
+        let reason = format!("never fired: {}", coverage.unfired_triggers.join("; "));
+        weakness("unfired-triggers", reason, "an event from the run's observations.jsonl, or a longer --time")
+    })
+}
+
+fn unfinished_commands(coverage: &Coverage, time: &str) -> Option<Weakness> {
+    let counts = coverage.commands.as_ref()?.succeeded.iter();
+    let names = Vec::from_iter(counts.filter(|(_, count)| **count == 0).map(|(name, _)| name.as_str()));
+    let hint = match names.iter().all(|name| Kind::of(name) == Some(Kind::Finally)) {
+        true => {
+            "the prefix eventually_, because finally_ is skipped once a command has been killed".to_owned()
+        }
+        false => format!("{time}, or a longer `timeout` in [commands]"),
+    };
+    let lack = match coverage.commands.as_ref()?.harmless_exit_code {
+        Some(_) => "never succeeded",
+        None => "never ran to the end",
+    };
+    (!names.is_empty())
+        .then(|| weakness("unfinished-commands", format!("{lack}: {}", names.join(", ")), hint))
+}
+
+fn early_commands(coverage: &Coverage) -> Option<Weakness> {
+    let hint = "a health check that passes after the set-up, or a longer `start_timeout`";
+    let reason = "the commands began before set-up was complete";
+    coverage.commands.as_ref()?.began_early.then(|| weakness("early-commands", reason, hint))
+}
+
+fn closed_client_port(coverage: &Coverage) -> Option<Weakness> {
+    let roles = coverage.roles_without_client_port.join(", ");
+    (!roles.is_empty()).then(|| {
+        let reason =
+            format!("clients were sent to {roles}, where nothing listens on the inherited client port");
+        weakness("closed-client-port", reason, "`ports = {}` for a role that serves no clients")
+    })
+}
+
+fn no_victim(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
+    let kinds = &summary.settings.faults;
+    let is_spared = |role: &NodeRole| role.kinds().within(kinds).is_empty();
+    // A system without named roles has none that could be spared.
+    let are_all_spared = !coverage.roles.is_empty() && coverage.roles.iter().all(is_spared);
+    let has_no_victim = are_all_spared && summary.faults.iter().all(|count| count.verified == 0);
+    (coverage.commands.is_some() && !kinds.is_empty() && has_no_victim).then(|| {
+        let hint = "`faults = [\"kill\"]` for a service that has commands, which is otherwise spared";
+        weakness(NO_FAULTS, "no fault was injected", hint)
+    })
+}
+
+fn unreadable_assertions(coverage: &Coverage) -> Option<Weakness> {
+    let (count, first) = (coverage.assertions.unreadable, coverage.assertions.first_unreadable.as_ref()?);
+    let hint = "lines of valid JSON, under 8 MiB, with the fields that the Antithesis SDKs write";
+    let reason = format!("unreadable assertions: {count}, the first in {first}");
+    Some(weakness("unreadable-assertions", reason, hint))
+}
+
+fn incomplete_assertions(coverage: &Coverage) -> Option<Weakness> {
+    let first = coverage.assertions.first_incomplete.as_ref()?;
+    let hint = "a machine with FUSE, an SDK that flushes each line, and in Go only finite numbers";
+    Some(weakness("incomplete-assertions", format!("assertions may be lost: {first}"), hint))
+}
+
+fn unconfirmed_restart(coverage: &Coverage) -> Option<Weakness> {
+    let hint = "--faults power, and check that a node keeps all its files in its data directory";
+    Some(weakness("unconfirmed-restart", coverage.audit.as_ref()?.unconfirmed.clone()?, hint))
+}
+
+fn unchecked_recovery(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
+    let nodes = coverage.unchecked_nodes.join(", ");
+    (!nodes.is_empty() && summary.faults.iter().any(|it| it.verified > 0)).then(|| {
+        let reason = format!("too few operations before the first fault to check the recovery of {nodes}");
+        weakness("unchecked-recovery", reason, "a higher --rate, or more --clients")
+    })
+}
+
+fn short_episodes(coverage: &Coverage, time: &str) -> Option<Weakness> {
+    let (short, all) = (coverage.episodes_cut_short, coverage.episodes.len() as u64);
+    // The end of the run cuts one short.
+    (short > 1 && 2 * short >= all)
+        .then(|| weakness("short-episodes", format!("{short} of {all} episodes ran out of time"), time))
+}
+
+fn few_operations(
+    operations: Operations,
+    settings: &Settings,
+    lowest_rate: Option<u64>,
+    time: &str,
+) -> Option<Weakness> {
+    let Operations { completed, failed, unknown } = operations;
+    let (sent, requested) =
+        (completed + failed + unknown, u64::from(settings.rate) * settings.time_ms / 1_000);
+    let is_few = 100 * completed < COMPLETED_PERCENT_MIN * sent
+        || unknown > completed
+        || (completed < COMPLETED_MIN && 2 * (completed as u64) < requested);
+    let hint = match (unknown > failed, lowest_rate) {
+        (true, Some(rate)) => format!("--op-timeout {}ms --rate {rate}", 3 * settings.op_timeout_ms),
+        (true, None) => format!("--op-timeout {}ms", 3 * settings.op_timeout_ms),
+        (false, _) => {
+            format!("{time}, or fewer kinds in --faults")
+        }
+    };
+    is_few
+        .then(|| weakness("few-operations", format!("only {completed} of {sent} operations completed"), hint))
+}
+
+pub(super) fn weakness(kind: &str, reason: impl Into<String>, hint: impl Into<String>) -> Weakness {
+    Weakness { kind: kind.to_owned(), reason: reason.into(), hint: hint.into() }
+}
+
+fn hits_leader(fault: &Fault) -> bool {
+    matches!(fault.victims, Some(Victims::Role { role: Role::Leader, .. }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_are_few_relative_to_those_sent_and_requested() {
+        for (rate, completed, failed, unknown, is_weak) in [
+            (500, 313, 1_000, 2_321, true),
+            (500, 900, 0, 1_000, true),
+            (500, 60, 0, 0, true),
+            (500, 4_000, 9_000, 300, false),
+            (2, 55, 0, 3, false),
+        ] {
+            let settings =
+                Settings { rate, time_ms: 30_000, ..Options::default().settings_for(1, Vec::new()) };
+            let found = few_operations(Operations { completed, failed, unknown }, &settings, None, "");
+            assert_eq!(found.is_some(), is_weak, "{completed} completed at rate {rate}");
+        }
+    }
+}

@@ -1,0 +1,441 @@
+//! Checks the histories of a run with the checkers of their workloads, and merges the results.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use ordeal_history::check::isolation::{self, IsolationReport, Transactions};
+use ordeal_history::check::{Analysis, Checked, Consistency, SetStatistics, Violation};
+use ordeal_history::display::{Row, Status, printable};
+use ordeal_history::formats::{Format, load};
+use ordeal_history::models::ModelKind;
+use ordeal_history::{
+    Answer, Budget, Call, Claim, ClientId, History, OpId, Operation, Outcome, Progress, Report, Verdict,
+};
+use ordeal_output::exit::explain;
+use ordeal_output::problem::{Problem, ProblemKind};
+
+use super::check::{anomalies, faults_around, full_stop, named_record};
+use super::fault_context::FaultContext;
+use super::histories::{self, RunHistory};
+use super::history_check::{HistoryCheck, check_history};
+use super::impact::{Impact, faults_of_transactions};
+use super::kind_counts::{KindCounts, counts_of_analysis, counts_of_report};
+use super::object_trace::{self, ObjectTrace};
+use super::rules::{Rules, measure};
+use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
+use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary, further_anomaly_problem, spans};
+
+/// The result of checking the histories of a run.
+pub(super) struct RunCheck {
+    /// The history of the run's own workload, with the verdict of all.
+    pub(super) checked: HistoryCheck,
+    pub(super) anomalies: Vec<AnomalyRecord>,
+    /// The effect of the first anomaly, and the number of all by kind.
+    pub(super) impact: Option<Impact>,
+    pub(super) counts: KindCounts,
+    /// Describes the first anomaly, or else states the verdict.
+    pub(super) headline: String,
+    pub(super) keys: usize,
+    /// Reasons for a failure besides the checker's verdict.
+    pub(super) problems: Vec<Problem>,
+    /// Why the workload's own checker gave no verdict.
+    pub(super) error: Option<String>,
+    /// Whether the verdict depends on the final reads.
+    pub(super) needs_whole_run: bool,
+    pub(super) set: Option<SetStatistics>,
+    pub(super) results: Option<Results>,
+    /// The new content of `workload.json`, if the run has that file.
+    pub(super) record: Option<WorkloadRecord>,
+    result: CheckRecord,
+}
+
+/// Reads the operations of a run without checking them, and the warnings about its history.
+pub fn recorded(dir: &RunDir) -> anyhow::Result<(History, Vec<String>)> {
+    let history = histories::of_run(dir, &Budget::default())?.swap_remove(0);
+    if !history.record.key_value {
+        return Ok((outline(&history.rows()?), Vec::new()));
+    }
+    let loaded = load(&dir.history(), Some(Format::Ordeal))?.loaded;
+    Ok((loaded.history, loaded.warnings))
+}
+
+/// Returns the anomalies of a check of linearizability, the gravest first, and the effect of that one.
+pub fn ranked(
+    report: &Report,
+    history: &History,
+    spans: &[FaultSpan],
+    final_from_ns: Option<u64>,
+) -> (Vec<AnomalyRecord>, Option<Impact>) {
+    let mut anomalies = anomalies(report, history, spans);
+    // The last read of a file may just be stale.
+    let impact = Impact::of(&anomalies, None, history, spans, final_from_ns.unwrap_or(u64::MAX));
+    impact.iter().for_each(|impact| impact.promote(&mut anomalies));
+    (anomalies, impact)
+}
+
+/// Returns the effect of the first anomaly that another check found in the history `path` of a run, and the number
+/// of all by kind.
+pub fn examine_analysis(dir: &RunDir, path: &Path, analysis: &Analysis) -> Option<(Impact, KindCounts)> {
+    let recorded =
+        histories::of_run(dir, &Budget::default()).ok()?.into_iter().find(|it| it.recording.path == path)?;
+    let (history, final_from_ns) = match recorded.record.key_value {
+        true => (load(path, Some(Format::Ordeal)).ok()?.loaded.history, Some(histories::final_from_ns(dir))),
+        false => (outline(&recorded.rows().ok()?), None),
+    };
+    let spans = spans(&dir.read_events().unwrap_or_default());
+    let (_, impact, counts) = examine(analysis, &history, &spans, final_from_ns);
+    let mut impact = impact?;
+    if let Ok(Some(jobs)) = recorded.check_jobs() {
+        jobs.locate(&mut impact);
+    } else if !recorded.record.key_value {
+        follow_object(&mut impact, analysis.violations.first(), &recorded, &history, &spans);
+    }
+    Some((impact, counts))
+}
+
+/// Returns the anomalies of an analysis as a run stores them. `history` supplies their keys and times.
+pub fn anomalies_of(analysis: &Analysis, history: &History, spans: &[FaultSpan]) -> Vec<AnomalyRecord> {
+    let (anomalies, ..) = examine(analysis, history, spans, None);
+    anomalies
+}
+
+/// Checks the transactions of a run again, for the cycles that a report draws.
+pub fn isolation(history: &RunHistory, operations: &History) -> Option<IsolationReport> {
+    history.model.as_ref().filter(|model| model.is_transactional())?;
+    analyze(history, Some(operations), &|_| {}).ok()?.isolation
+}
+
+/// Checks a history without faults. Returns the verdict, the kind of the first anomaly, and a sentence.
+pub fn check_alone(history: &RunHistory) -> anyhow::Result<(Verdict, String, String)> {
+    let check = check_one(history, history.check_own().transpose()?, &[], &|_| {})?;
+    let kind = check.anomalies.first().map_or("violation", |anomaly| &anomaly.kind).to_owned();
+    Ok((check.checked.report.verdict, kind, check.headline))
+}
+
+/// A workload's own checker is a user's program, and runs only if `runs_own`. Otherwise its stored answer is used.
+pub(super) fn check_run(
+    dir: &RunDir,
+    spans: &[FaultSpan],
+    budget: &Budget,
+    runs_own: bool,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<RunCheck> {
+    let (all, mut record) = (histories::of_run(dir, budget)?, dir.read_workload()?);
+    let own = match runs_own.then(|| all[0].check_own()).flatten() {
+        Some(result) => result.map(Some).map_err(|error| explain(&error)),
+        None => Ok(record.as_ref().and_then(|record| record.result.as_ref()?.own.clone())),
+    };
+    let mut check = check_one(&all[0], own.clone().unwrap_or_default(), spans, progress)?;
+    (check.result.own, check.error) = (own.clone().unwrap_or_default(), own.err());
+    let rules = Rules::of(&dir.read_options()?)?;
+    if let Some(required) = rules.availability {
+        check.results =
+            Some(measure(dir, required, &all[0].rows()?, check.set.as_ref(), &mut check.problems));
+    }
+    // A command that never ran to its end only makes the run weak.
+    let has_commands = || dir.read_coverage().is_some_and(|coverage| coverage.commands.is_some());
+    if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value && !has_commands() {
+        // A system that refuses every request of some kind would otherwise pass. A queue that pops has no `ack`.
+        let description = all[0].recording.never_succeeded(&["ack"])?;
+        check.problems.extend(
+            description.map(|description| Problem::new(ProblemKind::Undecided, printable(&description))),
+        );
+    }
+    if check.checked.report.verdict == Verdict::Valid && !spans.is_empty() {
+        check.checked.warnings.extend(super::untested_loss::warning(&all[0]));
+    }
+    if rules.reads_every_node {
+        check.checked.warnings.extend(unread_nodes(dir, &check.checked.history)?);
+    }
+    for (at, history) in all.iter().enumerate().skip(1).filter(|(_, it)| !it.recording.is_empty()) {
+        check.merge(at, &history.record.workload, check_one(history, None, spans, progress)?);
+    }
+    record.iter_mut().for_each(|record| record.result = Some(check.result.clone()));
+    Ok(RunCheck { record, ..check })
+}
+
+impl RunCheck {
+    fn new(checked: HistoryCheck, anomalies: Vec<AnomalyRecord>, headline: String, keys: usize) -> RunCheck {
+        let (impact, counts, problems, error, needs_whole_run, set, results, record, result) =
+            Default::default();
+        RunCheck {
+            checked,
+            anomalies,
+            impact,
+            counts,
+            headline,
+            keys,
+            problems,
+            error,
+            needs_whole_run,
+            set,
+            results,
+            record,
+            result,
+        }
+    }
+
+    /// Adds the result of a workload that ran beside the run's own. Only its violations change the verdict.
+    fn merge(&mut self, at: usize, name: &str, other: RunCheck) {
+        self.result.completed.extend(other.result.completed);
+        for (kind, count) in other.result.permitted {
+            *self.result.permitted.entry(kind).or_default() += count;
+        }
+        let headline = format!("{name} workload: {}", other.headline);
+        match (other.checked.report.verdict, self.checked.report.verdict) {
+            (Verdict::Valid, _) => {}
+            (Verdict::Unknown, _) => self.checked.warnings.push(headline),
+            (Verdict::Invalid, Verdict::Invalid) => {
+                self.problems.push(match other.anomalies.first() {
+                    Some(anomaly) => further_anomaly_problem(&headline, anomaly),
+                    None => Problem::new(ProblemKind::Anomaly, headline),
+                });
+            }
+            (Verdict::Invalid, _) => {
+                (self.checked.report.verdict, self.anomalies, self.headline) =
+                    (Verdict::Invalid, other.anomalies, headline);
+                (self.impact, self.counts) = (other.impact, other.counts);
+                (self.result.history, self.result.linearizability) = (at, false);
+            }
+        }
+    }
+}
+
+fn check_one(
+    history: &RunHistory,
+    own: Option<OwnResult>,
+    spans: &[FaultSpan],
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<RunCheck> {
+    let pipeline = history.pipeline()?;
+    let is_linearizable = |it: &ordeal_history::check::Pipeline| {
+        it.model.is_key_value() && it.consistency().is_none_or(|it| it == Consistency::Linearizable)
+    };
+    let loaded =
+        history.record.key_value.then(|| load(&history.recording.path, Some(Format::Ordeal))).transpose()?;
+    let mut check = match (loaded.map(|it| it.loaded), &pipeline) {
+        (Some(loaded), Some(pipeline)) if is_linearizable(pipeline) => {
+            let checked = check_history(loaded.history, loaded.warnings, &pipeline.budget, progress);
+            let mut check = of_keys(checked, spans, pipeline.final_from_ns);
+            let lasting = check.impact.iter().flat_map(|impact| &impact.lasting);
+            check.checked.warnings.extend(lasting.map(|it| format!("{}: {}", it.kind, it.sentence)));
+            check
+        }
+        (Some(loaded), _) => {
+            let mut analysis = analyze(history, Some(&loaded.history), progress)?;
+            analysis.warnings.retain(|warning| !loaded.warnings.contains(warning));
+            analysis.warnings.extend(loaded.warnings);
+            of_analysis(analysis, loaded.history, spans, pipeline.as_ref().and_then(|it| it.final_from_ns))
+        }
+        (None, Some(pipeline)) => match pipeline.run(progress)? {
+            Checked::Keys(imported, _, report) => of_keys(
+                HistoryCheck { history: imported.loaded.history, report, warnings: imported.loaded.warnings },
+                spans,
+                pipeline.final_from_ns,
+            ),
+            Checked::Other(analysis) => of_objects(*analysis, history, spans)?,
+        },
+        (None, None) if history.recording.is_empty() => {
+            of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans, None)
+        }
+        (None, None) => match history.check_jobs()? {
+            Some(jobs) => {
+                let mut check = of_analysis(jobs.analysis.clone(), outline(&history.rows()?), spans, None);
+                check.impact.iter_mut().for_each(|impact| jobs.locate(impact));
+                check
+            }
+            None => of_own_checker(history, own, spans)?,
+        },
+    };
+    check.needs_whole_run = !history.record.key_value;
+    check.result.completed.insert(history.record.workload.clone(), check.checked.report.counts.ok);
+    Ok(check)
+}
+
+/// Checks a history with a built-in model that is not plain linearizability of keys.
+fn analyze(
+    history: &RunHistory,
+    operations: Option<&History>,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<Analysis> {
+    let recording = &history.recording;
+    if let Some(operations) =
+        operations.filter(|_| history.record.key_value && history.model == Some(ModelKind::ListAppend))
+    {
+        let transactions = Transactions::from_history(operations)?;
+        let report = isolation::check(&transactions, &recording.consistency_models, &recording.budget)?;
+        let mut analysis = Analysis::new(report.verdict, "");
+        (analysis.sentence, analysis.counts, analysis.keys) = (report.sentence(), report.counts, report.keys);
+        (analysis.elapsed_ms, analysis.isolation) = (report.elapsed_ms, Some(report));
+        return Ok(analysis);
+    }
+    Ok(match history.pipeline()?.map(|pipeline| pipeline.run(progress)).transpose()? {
+        Some(Checked::Other(analysis)) => *analysis,
+        Some(Checked::Keys(.., report)) => Analysis::new(report.verdict, &report.sentence()),
+        None => Analysis::new(Verdict::Valid, "no operations"),
+    })
+}
+
+fn of_keys(checked: HistoryCheck, spans: &[FaultSpan], final_from_ns: Option<u64>) -> RunCheck {
+    let (anomalies, impact) = ranked(&checked.report, &checked.history, spans, final_from_ns);
+    let headline = anomalies.first().map_or_else(|| checked.report.sentence(), |it| it.sentence.clone());
+    let (keys, counts) = (checked.report.keys.len(), counts_of_report(&checked.report));
+    let mut check = RunCheck::new(checked, anomalies, headline, keys);
+    check.result.linearizability = true;
+    RunCheck { impact, counts, ..check }
+}
+
+/// A violation that only final operations show, such as a failed `finally_` command, points to no fault in particular.
+fn of_own_checker(
+    history: &RunHistory,
+    own: Option<OwnResult>,
+    spans: &[FaultSpan],
+) -> anyhow::Result<RunCheck> {
+    let analysis = history.own_analysis(own)?;
+    let operations = outline(&history.rows()?);
+    let is_final =
+        |id: &u64| operations.operation(OpId(*id)).is_some_and(|it| it.invoked_ns >= history.final_from_ns);
+    if analysis.counterexample.is_empty() || !analysis.counterexample.iter().all(is_final) {
+        return of_objects(analysis, history, spans);
+    }
+    let mut check = of_analysis(analysis, operations, &[], None);
+    if let (Some(anomaly), Some(impact)) = (check.anomalies.first_mut(), &mut check.impact) {
+        let faults = FaultContext::of_final_check(spans);
+        anomaly.sentence = faults.after(&anomaly.sentence);
+        check.headline.clone_from(&anomaly.sentence);
+        impact.lead = anomaly.clone();
+        impact.fault_starts_ns = faults.starts_ns;
+    }
+    Ok(check)
+}
+
+/// Describes the result for a history that is not one of keys and values.
+fn of_objects(analysis: Analysis, history: &RunHistory, spans: &[FaultSpan]) -> anyhow::Result<RunCheck> {
+    let violation = analysis.violations.first().cloned();
+    let mut check = of_analysis(analysis, outline(&history.rows()?), spans, None);
+    if let (Some(anomaly), Some(impact)) = (check.anomalies.first_mut(), &mut check.impact) {
+        follow_object(impact, violation.as_ref(), history, &check.checked.history, spans);
+        if violation.is_some() {
+            *anomaly = impact.lead.clone();
+            check.headline.clone_from(&anomaly.sentence);
+        }
+    }
+    Ok(check)
+}
+
+/// Adds to an impact what only the values of the operations show, which their `outline` lacks.
+fn follow_object(
+    impact: &mut Impact,
+    violation: Option<&Violation>,
+    history: &RunHistory,
+    outline: &History,
+    spans: &[FaultSpan],
+) {
+    // The verdict stands without these details.
+    let Ok(operations) = history.recording.operations() else { return };
+    if let (Some(model), Some(violation)) = (&history.model, violation)
+        && let Some(trace) = ObjectTrace::of(model, violation, &operations)
+    {
+        *impact = Impact::of_object(violation, trace, outline, spans);
+    } else {
+        impact.subject = object_trace::subject(&impact.lead.operations, &operations);
+    }
+}
+
+/// With `final_from_ns`, the history has the values of its operations and not only their outline.
+fn of_analysis(
+    analysis: Analysis,
+    history: History,
+    spans: &[FaultSpan],
+    final_from_ns: Option<u64>,
+) -> RunCheck {
+    let (anomalies, impact, kind_counts) = examine(&analysis, &history, spans, final_from_ns);
+    let Analysis { verdict, counts, elapsed_ms, keys, sentence, warnings, isolation, .. } = analysis;
+    let headline = match (anomalies.first(), &isolation) {
+        (Some(first), Some(report)) => format!("{} {}", full_stop(&report.summary()), first.sentence),
+        (Some(first), None) => first.sentence.clone(),
+        (None, _) => sentence,
+    };
+    let report = Report { verdict, counts, keys: Vec::new(), anomalies: Vec::new(), elapsed_ms };
+    let mut check = RunCheck::new(HistoryCheck { history, report, warnings }, anomalies, headline, keys);
+    check.result.permitted =
+        analysis.permitted.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect();
+    RunCheck { set: analysis.set, impact, counts: kind_counts, ..check }
+}
+
+/// Returns the anomalies of an analysis, the effect of the first, and their number by kind.
+fn examine(
+    analysis: &Analysis,
+    history: &History,
+    spans: &[FaultSpan],
+    final_from_ns: Option<u64>,
+) -> (Vec<AnomalyRecord>, Option<Impact>, KindCounts) {
+    let cycles = analysis.isolation.iter().flat_map(|report| &report.anomalies).map(|anomaly| {
+        (&*anomaly.kind, &*anomaly.sentence, Vec::from_iter(anomaly.transactions.iter().map(|txn| txn.id)))
+    });
+    let violations = analysis.violations.iter().map(|it| (it.kind, &*it.sentence, it.operations.clone()));
+    let mut named = Vec::from_iter(violations.chain(cycles));
+    if analysis.verdict == Verdict::Invalid && named.is_empty() {
+        let sentence = analysis.sentence.trim_start_matches("invalid: ");
+        named.push(("violation", sentence, analysis.counterexample.clone()));
+    }
+    let first = named.first().cloned();
+    let named = named.into_iter().take(Summary::ANOMALIES_MAX);
+    let mut anomalies =
+        Vec::from_iter(named.map(|(kind, sentence, ids)| named_record(kind, sentence, ids, history, spans)));
+    let promised = analysis.isolation.is_none().then_some(&*analysis.violations);
+    let mut impact = match final_from_ns {
+        Some(from_ns) => Impact::of(&anomalies, promised, history, spans, from_ns),
+        None => anomalies.first().map(|first| Impact::of_record(first, history, spans)),
+    };
+    if let (Some(impact), Some((kind, sentence, ids))) = (&mut impact, first) {
+        if analysis.isolation.is_none() {
+            impact.promote(&mut anomalies);
+        } else {
+            // A cycle stays the headline of a check of isolation, and the diagnosis states any loss.
+            let traced =
+                final_from_ns.and_then(|from_ns| faults_of_transactions(&ids, history, spans, from_ns));
+            let faults = traced.unwrap_or_else(|| faults_around(kind, &ids, history, spans));
+            anomalies[0].sentence = faults.after(&named_record(kind, sentence, ids, history, &[]).sentence);
+            impact.fault_starts_ns = faults.starts_ns;
+        }
+    }
+    (anomalies, impact, counts_of_analysis(analysis))
+}
+
+/// Returns a warning if some nodes answered final reads and others none.
+fn unread_nodes(dir: &RunDir, history: &History) -> anyhow::Result<Option<String>> {
+    // The runs of earlier releases read each key from one node.
+    if dir.read_workload()?.is_none() {
+        return Ok(None);
+    }
+    let from_ns = histories::final_from_ns(dir);
+    let reads = history.operations.iter().filter(|it| it.invoked_ns >= from_ns && it.answer().is_some());
+    let read: BTreeSet<&str> = reads.filter_map(|operation| operation.node.as_deref()).collect();
+    let (mut nodes, roles) =
+        (dir.read_plan()?.settings.node_ids(), dir.read_coverage().unwrap_or_default().roles);
+    nodes.retain(|node| roles.iter().all(|role| role.serves_clients || !role.nodes.contains(node)));
+    let nodes = nodes.iter().map(ToString::to_string);
+    let unread = Vec::from_iter(nodes.filter(|node| !read.contains(node.as_str()))).join(", ");
+    let is_partial = !read.is_empty() && !unread.is_empty();
+    Ok(is_partial
+        .then(|| format!("no final read was answered by {unread}, so not all replicas were compared")))
+}
+
+/// Returns a history with only the times, outcomes and nodes of these operations, for computing metrics.
+pub fn outline(rows: &[Row]) -> History {
+    let operation = |row: &Row| Operation {
+        id: OpId(row.id),
+        client: ClientId(row.client),
+        key: "".into(),
+        call: Call::Read,
+        invoked_ns: row.invoked_ns,
+        returned: row.returned_ns.map(|time_ns| match row.status {
+            Status::Ok => (time_ns, Outcome::Ok(Answer::Value(None), Claim::default())),
+            Status::Failed => (time_ns, Outcome::Failed(String::new())),
+            Status::Unknown => (time_ns, Outcome::Unknown(String::new())),
+        }),
+        node: row.node.as_deref().map(Into::into),
+    };
+    History { operations: rows.iter().map(operation).collect() }
+}

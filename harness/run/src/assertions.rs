@@ -1,0 +1,66 @@
+//! Collects the assertions of a run's processes while they run, and reports those that failed.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use ordeal_base::latch::Latch;
+use ordeal_base::threads::Lock;
+use ordeal_cluster::lifecycle::lifecycle_of;
+use ordeal_cluster::observe::Hub;
+use ordeal_history::display::moment;
+use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_system::{Assertion, AssertionFailure};
+
+use super::Run;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The failures that become findings. The coverage lists all.
+const FINDINGS_MAX: usize = 20;
+
+impl Run<'_> {
+    /// Runs `body`, which starts and stops the cluster, and gives its hub to the cell.
+    pub(super) fn with_assertions(
+        &self,
+        body: impl FnOnce(&OnceLock<Arc<Hub>>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let (session, hub, is_over) = (&self.session, OnceLock::new(), Latch::new());
+        let collector =
+            lifecycle_of(&*session.system).collect_assertions(&session.dir.nodes(), session.origin)?;
+        let Some(collector) = collector else { return body(&hub) };
+        let collector = self.collector.get_or_init(|| collector);
+        let result = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let mut reached = Vec::new();
+                while !is_over.wait(POLL_INTERVAL) {
+                    reached.extend(collector.poll());
+                    hub.get().inspect(|hub| reached.drain(..).for_each(|situation| hub.reached(situation)));
+                }
+            });
+            let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| body(&hub)));
+            is_over.set();
+            result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        });
+        let assertions = collector.close();
+        for (assertion, failure) in assertions.failures().into_iter().take(FINDINGS_MAX) {
+            session.report(failed_assertion(assertion, failure));
+        }
+        self.coverage.locked().assertions = assertions;
+        result
+    }
+
+    /// Returns whether a command has asked for a time without faults, and that time lasts.
+    pub(super) fn wants_quiet(&self) -> bool {
+        self.collector.get().is_some_and(|it| it.wants_quiet())
+    }
+}
+
+/// The message is the same whenever an assertion fails, so that a night can group by it.
+pub(super) fn failed_assertion(assertion: &Assertion, failure: &AssertionFailure) -> Problem {
+    let (Assertion { kind, message, location, .. }, AssertionFailure { at_ns, source, details }) =
+        (assertion, failure);
+    let verb = if kind == "unreachable" { "unreachable code was reached" } else { "assertion failed" };
+    let location = if location.is_empty() { String::new() } else { format!(" ({location})") };
+    let details = if details.is_empty() || details == "{}" { String::new() } else { format!("{details}, ") };
+    let problem = Problem::new(ProblemKind::Assertion, format!("{verb}: {message}{location}"));
+    Problem { at_ns: Some(*at_ns), ..problem }.quoting(&format!("{details}in {source} at {}", moment(*at_ns)))
+}

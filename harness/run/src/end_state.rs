@@ -1,0 +1,204 @@
+//! Looks at the healed cluster after the final reads, for what is plainly wrong although no check fails: more leaders
+//! than before the faults, and nodes that no longer take writes.
+//!
+//! Both are normal for a while after a fault. A suspicion is therefore confirmed by asking the nodes for a few more
+//! seconds, and a healthy cluster costs no time.
+
+use std::time::{Duration, Instant};
+
+use ordeal_base::node_id::NodeId;
+use ordeal_base::text::printable;
+use ordeal_base::threads::{Lock, concurrently};
+use ordeal_base::units::nanos;
+use ordeal_cluster::Cluster;
+use ordeal_history::display::moment;
+use ordeal_output::exit::Cause;
+use ordeal_results::artifacts::{FaultSpan, Warning, WarningKind, spans};
+use ordeal_system::op::probe::{PROBE_KEY, probe_write};
+use ordeal_system::op::{Completion, Op};
+use ordeal_system::{ClientSetup, Routing};
+use ordeal_workload::node_writes::NodeWrites;
+
+use super::Run;
+use super::monitor::leaders::{CLAIM_LIFETIME_NS, Excess};
+use super::recovery::client_setup;
+
+/// How long an old leader gets to step down after the last fault, and how long once a violation has been seen.
+const HANDOVER_TIME: Duration = Duration::from_secs(10);
+const SHORT_HANDOVER_TIME: Duration = Duration::from_secs(3);
+/// A node must refuse writes for this long, and then for at least so many attempts.
+const REFUSAL_TIME_MIN: Duration = Duration::from_secs(3);
+const REFUSALS_MIN: usize = 2;
+/// Without a probe, it must refuse them for this many failover times too.
+const REFUSAL_FAILOVERS: u32 = 2;
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+
+/// The time that the faults of a run span.
+struct FaultTimes {
+    first: Option<Instant>,
+    /// The end of the last fault, or the start of a run that has none.
+    healed: Instant,
+}
+
+impl Run<'_> {
+    /// Stores warnings about the state of the cluster. `writes` has the writes of the workload.
+    pub(super) fn inspect_end_state(&self, cluster: &Cluster, writes: NodeWrites) -> anyhow::Result<()> {
+        let session = &self.session;
+        // After an error of the harness, a fault may still be active.
+        if session.interrupt.is_requested() || session.has_problem(Cause::SetUp) {
+            return Ok(());
+        }
+        let faults = FaultTimes::of(&spans(&session.dir.read_events()?), session.origin);
+        // A node on which the run has given up may still be running.
+        let nodes = [cluster.expected_nodes(), cluster.lost()].concat();
+        for excess in self.lasting_leaders(cluster, &nodes, &faults) {
+            session.warn(self.describe_leaders(excess));
+        }
+        if let Some(warning) = self.stopped_writers(cluster, &nodes, &faults, writes) {
+            session.warn(warning);
+        }
+        Ok(())
+    }
+
+    /// Polls until no group has too many leaders, or until a handover would be over.
+    fn lasting_leaders(&self, cluster: &Cluster, nodes: &[NodeId], faults: &FaultTimes) -> Vec<Excess> {
+        let Some(first_fault) = faults.first else { return Vec::new() };
+        let first_fault_ns = nanos(first_fault - self.session.origin);
+        let handover = if self.violation_seen().is_some() { SHORT_HANDOVER_TIME } else { HANDOVER_TIME };
+        // By then, each claim that is left has been repeated during this wait.
+        let confirmed = Instant::now() + Duration::from_nanos(CLAIM_LIFETIME_NS);
+        let deadline = confirmed.max(faults.healed + handover);
+        let _wait = cluster.waits.begin("an old leader to step down");
+        loop {
+            self.poll_status(cluster);
+            let excesses = self.monitor.leader_excesses(nodes, first_fault_ns, self.session.now_ns());
+            if excesses.is_empty() || Instant::now() > deadline {
+                return excesses;
+            }
+            if self.session.interrupt.is_requested() {
+                return Vec::new();
+            }
+            std::thread::sleep(POLL_PAUSE);
+        }
+    }
+
+    fn describe_leaders(&self, excess: Excess) -> Warning {
+        let Excess { group, leaders, since_ns, count_before } = excess;
+        let has_groups = self.spec.settings().groups > 1 || group == 0;
+        let message = format!(
+            "{} leaders{} from {} to the end ({}), but {count_before} before the faults",
+            leaders.len(),
+            if has_groups { format!(" of g{group}") } else { String::new() },
+            moment(since_ns),
+            Warning::list(&leaders),
+        );
+        Warning::new(WarningKind::ExtraLeaders, leaders, since_ns, message)
+    }
+
+    fn stopped_writers(
+        &self,
+        cluster: &Cluster,
+        nodes: &[NodeId],
+        faults: &FaultTimes,
+        mut writes: NodeWrites,
+    ) -> Option<Warning> {
+        // With several groups, a node may rightly end up leading none.
+        if self.spec.settings().groups > 1 {
+            return None;
+        }
+        let mut stopped = writes.stopped(nodes, faults.first);
+        // The recovery check has reported a node that is lost, or a cluster that takes no writes. They get no probe.
+        let can_probe =
+            self.session.system.capabilities().takes_probe_writes && !self.recovery.locked().is_down();
+        let mut probed = Vec::new();
+        if can_probe && stopped.iter().any(|node| !cluster.lost().contains(node)) {
+            // A standby may have taken over after the clients' last write.
+            probed = cluster.serving_nodes();
+            probed.retain(|node| cluster.expected_nodes().contains(node));
+            self.probe_writes(cluster, &probed, &mut writes, faults.first);
+            stopped = writes.stopped(nodes, faults.first);
+        }
+
+        // Without a probe, the clients must have tried for long enough. A user's workload may run out of valid writes.
+        let failover = Duration::from_millis(self.coverage.locked().failover_ms.unwrap_or(0));
+        let time_min = REFUSAL_TIME_MIN.max(REFUSAL_FAILOVERS * failover);
+        let is_builtin = self.workloads[0].builtin().is_some();
+        stopped.retain(|&node| {
+            probed.contains(&node) || (is_builtin && writes.of(node).refusal_time(faults.healed) >= time_min)
+        });
+        if self.session.interrupt.is_requested() {
+            return None;
+        }
+
+        let first = *stopped.first()?;
+        let records = stopped.iter().map(|&node| writes.of(node));
+        let last_success = records.clone().filter_map(|record| record.last_success).max()?;
+        let since_ns = nanos(last_success - self.session.origin);
+        let message = format!(
+            "{} completed no write from {} to the end; {} failed, the last with",
+            Warning::list(&stopped),
+            moment(since_ns),
+            records.map(|record| record.failure_count).sum::<usize>(),
+        );
+        let error = &writes.of(first).last_error;
+        let error = printable(error.strip_prefix(&format!("{first}: ")).unwrap_or(error));
+        Some(Warning {
+            error: Some(error),
+            ..Warning::new(WarningKind::NoWrites, stopped, since_ns, message)
+        })
+    }
+
+    /// Sends writes to `nodes` until none of them counts as stopped, or until they have refused for long enough.
+    fn probe_writes(
+        &self,
+        cluster: &Cluster,
+        nodes: &[NodeId],
+        writes: &mut NodeWrites,
+        first_fault: Option<Instant>,
+    ) {
+        let _wait = cluster.waits.begin("each node to take a write again");
+        let mut clients = Vec::new();
+        for &node in nodes {
+            let setup = client_setup(cluster, self.spec.settings(), node);
+            let setup = ClientSetup { deadline: REFUSAL_TIME_MIN, ..setup };
+            // Unlike a pinned client, this one sends nothing until it is used.
+            if let Ok(client) = cluster.system().connect(setup, Routing::Replica) {
+                clients.push((node, client));
+            }
+        }
+        let op = Op::of_call(PROBE_KEY, probe_write());
+        let began = Instant::now();
+        for attempts in 1.. {
+            let answers = concurrently(&mut clients, |(node, client)| {
+                anyhow::Ok((*node, client.invoke(&op, Instant::now() + REFUSAL_TIME_MIN)))
+            });
+            let answers: Vec<(NodeId, Completion)> = answers.unwrap_or_default();
+            for (node, completion) in &answers {
+                writes.note(*node, &op, completion, Instant::now());
+                if completion.is_ok() {
+                    clients.retain(|(other, _)| other != node);
+                }
+            }
+            let is_over = attempts >= REFUSALS_MIN && began.elapsed() >= REFUSAL_TIME_MIN;
+            if is_over
+                || writes.stopped(nodes, first_fault).is_empty()
+                || self.session.interrupt.is_requested()
+            {
+                return;
+            }
+            std::thread::sleep(POLL_PAUSE);
+        }
+    }
+}
+
+impl FaultTimes {
+    fn of(spans: &[FaultSpan], origin: Instant) -> FaultTimes {
+        let first_ns = spans.iter().map(FaultSpan::asked_ns).min();
+        let steps = spans.iter().flat_map(|span| span.began.iter().chain(&span.undone));
+        let healed_ns = steps.map(|step| step.verified_ns).max().unwrap_or(0);
+        FaultTimes {
+            first: first_ns.map(|ns| origin + Duration::from_nanos(ns)),
+            healed: origin + Duration::from_nanos(healed_ns),
+        }
+    }
+}

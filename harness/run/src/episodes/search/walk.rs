@@ -1,0 +1,154 @@
+//! The episode `walk`: many small steps, without healing between them.
+//!
+//! Other episodes begin with a healthy cluster, so their faults never build on each other. A walk takes nodes away and
+//! brings them back in overlapping order, moves the leader, runs actions and strikes at crash points. It knows nothing
+//! about the protocol. `walk_choice` draws each step from the state of the cluster, `walker` performs it, and
+//! `walk_load` drives the clients. The stored schedule has the steps, so a replay repeats them and `shrink` can drop some.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+
+use ordeal_base::node_id::NodeId;
+use ordeal_plan::{Entry, LoadLevel, Verb, WalkStep};
+
+use super::super::context::names::WALK;
+use super::super::context::{Context, Halt, Step};
+use super::walk_choice::Chooser;
+use super::walker::Walker;
+
+/// The failover times that a step may need.
+const STEP_FAILOVERS: f64 = 2.0;
+/// A walk ends after this many steps in a row in which a majority took no write. The recovery check then says why.
+const STALLED_STEPS_MAX: u32 = 3;
+
+/// The nodes that play the parts of those in written steps. Which node leads differs from run to run.
+#[derive(Default)]
+struct NodeMapping {
+    /// A node that is absent here plays its own part.
+    actual: BTreeMap<NodeId, NodeId>,
+    /// The actual nodes of the steps so far.
+    used: BTreeSet<NodeId>,
+}
+
+pub fn walk(cx: &mut Context<'_>) -> Step {
+    cx.cluster.hub.set_situation(WALK);
+    let mut walker = Walker::begin(cx)?;
+    // In a quiet walk, only the steps change anything. An action in the background could repair their damage unseen.
+    cx.run.suspends_actions.store(cx.conditions.load == LoadLevel::Reads, Ordering::Relaxed);
+    let outcome = if cx.given.walk.is_empty() { explore(cx, &mut walker) } else { replay(cx, &mut walker) };
+    cx.run.suspends_actions.store(false, Ordering::Relaxed);
+    match outcome {
+        Err(Halt::Failed(_)) => outcome,
+        // A walk has no goal but its faults, so an election that did not come is no miss.
+        _ if walker.has_injected => {
+            cx.findings.borrow_mut().missing = None;
+            Ok(())
+        }
+        _ => Err(cx.not_reached("no step injected a fault")),
+    }
+}
+
+fn explore(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
+    let mut chooser = Chooser::new(cx);
+    let is_main_episode = is_main_episode(cx);
+    let lost_before = cx.cluster.lost().len();
+    while !chooser.is_done(cx.done.walk.len()) {
+        // Among many other episodes, a walk gets no more time than one of them.
+        if is_main_episode && cx.share().is_none() {
+            cx.renew();
+        }
+        if walker.stalled_steps >= STALLED_STEPS_MAX
+            || cx.cluster.lost().len() > lost_before
+            || (walker.has_injected && !cx.has_time_for(STEP_FAILOVERS))
+        {
+            break;
+        }
+        walker.find_leader(cx);
+        let Some(choice) = chooser.next(cx, walker) else { break };
+        walker.perform(cx, &choice.step, choice.is_armed)?;
+    }
+    Ok(())
+}
+
+fn replay(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
+    let mut mapping = NodeMapping::default();
+    // Without the word `leader`, the steps mean the very nodes that they name.
+    let follows_leader = cx.given.walk.iter().any(|step| step.is_leader);
+    for mut step in cx.given.walk.clone() {
+        cx.renew();
+        // The leader that a `lead` has replaced returns first. A stored walk has a step for that, under the name it had then.
+        if let Some(old) = walker.replaced {
+            let node = mapping.node_of(step.node);
+            if step.verb == Verb::Return && (node == old || !walker.away().contains(&node)) {
+                if follows_leader {
+                    mapping.assign(step.node, old);
+                }
+                walker.perform(cx, &WalkStep { node: old, ..step }, false)?;
+                continue;
+            }
+            walker.perform(cx, &WalkStep::new(Verb::Return, old), false)?;
+        }
+        walker.find_leader(cx);
+        if follows_leader {
+            step.node = mapping.resolve(&step, cx.leader, &walker.present(cx));
+        }
+        walker.perform(cx, &step, false)?;
+    }
+    Ok(())
+}
+
+/// Returns whether walks are at least a quarter of the plan.
+fn is_main_episode(cx: &Context<'_>) -> bool {
+    let entries = &cx.run.spec.entries;
+    let walks = entries.iter().filter_map(Entry::episode).filter(|episode| episode.name == cx.name).count();
+    4 * walks >= entries.len()
+}
+
+impl NodeMapping {
+    /// Returns the node that takes a step. Nodes that are away keep their parts.
+    fn resolve(&mut self, step: &WalkStep, leader: NodeId, present: &[NodeId]) -> NodeId {
+        let node = self.node_of(step.node);
+        let mut chosen = node;
+        if present.contains(&node) && present.contains(&leader) {
+            if step.is_leader {
+                chosen = leader;
+            } else if node == leader && !self.used.contains(&node) {
+                // The step was a follower's, and nodes without a past are interchangeable.
+                let is_unused_follower = |other: &NodeId| *other != leader && !self.used.contains(other);
+                chosen = present.iter().copied().find(is_unused_follower).unwrap_or(node);
+            }
+        }
+        self.assign(step.node, chosen);
+        chosen
+    }
+
+    fn node_of(&self, part: NodeId) -> NodeId {
+        self.actual.get(&part).copied().unwrap_or(part)
+    }
+
+    /// Gives a part to a node. The node that had it takes the other's part.
+    fn assign(&mut self, part: NodeId, node: NodeId) {
+        let other_part =
+            self.actual.iter().find(|(_, actual)| **actual == node).map_or(node, |(part, _)| *part);
+        self.actual.insert(other_part, self.node_of(part));
+        self.actual.insert(part, node);
+        self.used.insert(node);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replay_follows_the_leader_and_keeps_each_node_in_its_part() {
+        let mut mapping = NodeMapping::default();
+        let mut resolve = |node: u32, is_leader: bool, leader: u32, present: &[u32]| {
+            let step = WalkStep { is_leader, ..WalkStep::new(Verb::Watch, NodeId(node)) };
+            mapping.resolve(&step, NodeId(leader), &Vec::from_iter(present.iter().copied().map(NodeId))).0
+        };
+        assert_eq!(resolve(1, false, 1, &[1, 2, 3]), 2, "n1 was a follower, but leads now");
+        assert_eq!(resolve(3, true, 1, &[1, 3]), 1);
+        assert_eq!([1, 2, 3].map(|node| resolve(node, false, 3, &[3])), [2, 3, 1]);
+    }
+}

@@ -1,0 +1,91 @@
+//! Fills the table of roles against fault kinds from the faults that a run has verified.
+//!
+//! A fault of a link counts for the roles at both ends, if the link carries traffic. A fault of a disk needs a role that
+//! writes. While no traffic or no write has been seen anywhere, every link or disk counts.
+
+use ordeal_base::threads::Lock;
+use ordeal_cluster::Cluster;
+use ordeal_plan::{FaultKind, KindSet, can_attack, is_standard};
+use ordeal_results::artifacts::FaultTable;
+use ordeal_results::artifacts::fault_log::VerifiedFault;
+use ordeal_system::NodeRole;
+
+use super::Run;
+
+impl Run<'_> {
+    /// Returns the table so far, without its operations.
+    pub(super) fn fault_table(&self, cluster: &Cluster) -> FaultTable {
+        let mut table = FaultTable::default();
+        // 1. Each kind that the run tries to inject has a cell wherever it can hit.
+        for role in cluster.roles() {
+            for kind in self.intended_kinds(role).iter() {
+                if can_hit(cluster, role, kind) {
+                    table.cell_mut(role, kind.name());
+                }
+            }
+        }
+        // 2. Each verified fault counts for the roles that it has hit.
+        let traffic = cluster.traffic();
+        let permitted: Vec<KindSet> = cluster.roles().iter().map(NodeRole::kinds).collect();
+        for VerifiedFault { number, kind, nodes, links } in self.session.events.verified.locked().iter() {
+            let mut hit = nodes.clone();
+            for link in links {
+                if !traffic.is_known() || traffic.connects(&[link.from], &[link.to]) {
+                    hit.extend([link.from, link.to]);
+                }
+            }
+            // A fault of the clients hits no node, and counts for the first role, which serves them.
+            let is_of_clients = nodes.is_empty() && links.is_empty();
+            for (position, role) in cluster.roles().iter().enumerate() {
+                let is_hit = cluster.roles().len() == 1
+                    || (is_of_clients && position == 0)
+                    || hit.iter().any(|&node| cluster.role_index(node) == position);
+                if is_hit && permitted[position].contains(*kind) {
+                    let cell = table.cell_mut(role, kind.name());
+                    cell.faults += 1;
+                    cell.numbers.push(*number);
+                }
+            }
+        }
+        table
+    }
+
+    /// Returns the kinds that both the run and a role allow.
+    pub(super) fn kinds_on(&self, role: &NodeRole) -> KindSet {
+        self.spec.kinds.intersection(role.kinds())
+    }
+
+    /// Returns the kinds that the run tries to inject into a role: the standard ones, and those that were named.
+    fn intended_kinds(&self, role: &NodeRole) -> KindSet {
+        let mut intended = KindSet::default();
+        let permitted = role.kinds();
+        for kind in self.spec.kinds.filter(is_standard).union(self.spec.requested).iter() {
+            match kind.graceful_form() {
+                Some(graceful) if permitted.needs_graceful(kind) => intended.insert(graceful),
+                _ => intended.insert(kind),
+            }
+        }
+        intended.difference(self.spec.excluded)
+    }
+}
+
+/// Returns whether a kind or its graceful form is allowed on a role, and has anything to hit there.
+pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: FaultKind) -> bool {
+    if !can_attack(kind, role) && !role.kinds().needs_graceful(kind) {
+        return false;
+    }
+    match kind.family() {
+        FaultKind::Partition | FaultKind::Packets if kind.is_base() => {
+            let traffic = cluster.traffic();
+            !traffic.is_known() || traffic.connects(&role.nodes, cluster.nodes())
+        }
+        FaultKind::Power | FaultKind::Disk | FaultKind::Damage => {
+            let writers = cluster.hub.writers();
+            let writes = |role: &NodeRole| {
+                can_attack(kind, role) && role.nodes.iter().any(|node| writers.contains(node))
+            };
+            writes(role) || !cluster.roles().iter().any(writes)
+        }
+        _ => true,
+    }
+}

@@ -1,0 +1,128 @@
+//! Follows which nodes claim to lead, and finds the groups that have more leaders than before the faults.
+//!
+//! A sharded system has several leaders by design, so only a rise in their number is suspect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ordeal_base::node_id::NodeId;
+use ordeal_system::GroupView;
+
+/// A claim counts for this long after its last answer. A probe may time out, and a node that has stepped down may no
+/// longer answer at all.
+pub(crate) const CLAIM_LIFETIME_NS: u64 = 1_500_000_000;
+
+#[derive(Default)]
+pub(super) struct Leaders {
+    /// By group and node, according to the last status of that node.
+    claims: BTreeMap<(u32, NodeId), Claim>,
+    /// Each time that a group had more leaders than ever before.
+    peaks: Vec<Peak>,
+}
+
+/// A group with more leaders than it had before the faults.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Excess {
+    pub(crate) group: u32,
+    pub(crate) leaders: Vec<NodeId>,
+    /// When the last of them began to lead.
+    pub(crate) since_ns: u64,
+    pub(crate) count_before: usize,
+}
+
+struct Claim {
+    term: u64,
+    since_ns: u64,
+    confirmed_ns: u64,
+}
+
+struct Peak {
+    group: u32,
+    at_ns: u64,
+    count: usize,
+}
+
+impl Leaders {
+    /// Notes the status of a replica, and returns whether it leads in a term in which it did not before.
+    pub(super) fn note(&mut self, node: NodeId, replica: &GroupView, now_ns: u64) -> bool {
+        let GroupView { group, term, leads, .. } = *replica;
+        let old = self.claims.remove(&(group, node)).filter(|old| old.term == term);
+        if !leads {
+            return false;
+        }
+        let since_ns = old.as_ref().map_or(now_ns, |old| old.since_ns);
+        self.claims.insert((group, node), Claim { term, since_ns, confirmed_ns: now_ns });
+        let count = self.current(group, now_ns).count();
+        if count > self.most_before(group, u64::MAX) {
+            self.peaks.push(Peak { group, at_ns: now_ns, count });
+        }
+        old.is_none()
+    }
+
+    /// Returns the groups in which more of `nodes` lead now than at any time before the first fault.
+    pub(super) fn excesses(&self, nodes: &[NodeId], first_fault_ns: u64, now_ns: u64) -> Vec<Excess> {
+        let mut excesses = Vec::new();
+        for group in BTreeSet::from_iter(self.claims.keys().map(|(group, _)| *group)) {
+            // The first election may have come after the first fault.
+            let count_before = self.most_before(group, first_fault_ns).max(1);
+            let mut excess = Excess { group, leaders: Vec::new(), since_ns: 0, count_before };
+            for (node, claim) in self.current(group, now_ns).filter(|(node, _)| nodes.contains(node)) {
+                excess.leaders.push(node);
+                excess.since_ns = excess.since_ns.max(claim.since_ns);
+            }
+            if excess.leaders.len() > count_before {
+                excesses.push(excess);
+            }
+        }
+        excesses
+    }
+
+    fn current(&self, group: u32, now_ns: u64) -> impl Iterator<Item = (NodeId, &Claim)> {
+        let claims = self.claims.range((group, NodeId(0))..=(group, NodeId(u32::MAX)));
+        let alive = claims.filter(move |(_, claim)| now_ns <= claim.confirmed_ns + CLAIM_LIFETIME_NS);
+        alive.map(|((_, node), claim)| (*node, claim))
+    }
+
+    fn most_before(&self, group: u32, until_ns: u64) -> usize {
+        let peak = self.peaks.iter().rfind(|peak| peak.group == group && peak.at_ns < until_ns);
+        peak.map_or(0, |peak| peak.count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND_NS: u64 = 1_000_000_000;
+
+    /// Each word is one poll, a second after the last: a node leads (L), follows (f) or is silent (-). The first fault
+    /// comes after two polls.
+    fn extra_leaders(polls: &str) -> Vec<u32> {
+        let mut leaders = Leaders::default();
+        let mut now_ns = 0;
+        for poll in polls.split(' ') {
+            now_ns += SECOND_NS;
+            for (node, answer) in (1..).zip(poll.chars()).filter(|(_, answer)| *answer != '-') {
+                let replica = GroupView { group: 1, leads: answer == 'L', ..GroupView::default() };
+                leaders.note(NodeId(node), &replica, now_ns);
+            }
+        }
+        let excesses = leaders.excesses(&[1, 2, 3].map(NodeId), 2 * SECOND_NS + 1, now_ns);
+        excesses.iter().flat_map(|excess| &excess.leaders).map(|node| node.0).collect()
+    }
+
+    #[test]
+    fn only_more_leaders_than_before_the_faults_are_an_excess() {
+        let cases: [(&str, &str, &[u32]); 7] = [
+            ("a split brain", "Lff Lff -Lf LLf LLf", &[1, 2]),
+            ("a probe times out once", "Lff Lff LLf L-f", &[1, 2]),
+            ("a handover", "Lff Lff -Lf LLf fLf", &[]),
+            ("the old leader no longer answers", "Lff Lff -Lf -Lf", &[]),
+            ("two shards, one elected late", "Lff LLf -LL fLL", &[]),
+            ("a split brain in one of two shards", "LLf LLf -LL LLL", &[1, 2, 3]),
+            ("a late first election", "fff fff Lff", &[]),
+        ];
+        for (case, polls, expected) in cases {
+            assert_eq!(extra_leaders(polls), expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The nemesis injects a run's faults.
+//!
+//! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them,
+//! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own. `background` runs the
+//! system's maintenance actions beside either. `manual` takes the faults of a local cluster, which has no plan.
+
+pub mod action_error;
+pub mod active;
+pub mod admin;
+mod background;
+pub(crate) mod injector;
+pub mod manual;
+pub(super) mod roles;
+pub mod schedule;
+mod stalls;
+pub mod target;
+mod tolerated;
+pub(super) mod trigger;
+mod victims;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use ordeal_base::latch::Latch;
+use ordeal_cluster::Cluster;
+use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_plan::{FaultKind, has_episodes};
+use ordeal_results::artifacts::fault_log::FaultLog;
+use ordeal_workload::Clients;
+
+use self::active::ActiveFaults;
+use self::admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
+use self::schedule::{ScheduleError, TimedFaults};
+pub use self::tolerated::make_tolerated;
+pub use self::trigger::check_triggers;
+use super::Run;
+use crate::episodes;
+
+/// How long a serving cluster may take to restore its initial membership.
+const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// The result of a nemesis thread: a change that still has to be undone, if any.
+type ThreadResult = Result<Option<Pending>, ScheduleError>;
+
+impl Run<'_> {
+    /// Runs the faults while watching for crashes, client errors and interrupts. Returns a change that still
+    /// has to be undone.
+    pub(super) fn faults_until_over(
+        &self,
+        cluster: &Cluster,
+        clients: &dyn Clients,
+    ) -> anyhow::Result<Option<Pending>> {
+        self.with_background_actions(cluster, || self.watch_faults(cluster, clients))
+    }
+
+    fn watch_faults(&self, cluster: &Cluster, clients: &dyn Clients) -> anyhow::Result<Option<Pending>> {
+        let start = Instant::now();
+        let over = Latch::new();
+        let _ = clients.observers().hub.set(Arc::clone(&cluster.hub));
+        let _ = cluster.client_pause.set(Arc::clone(&clients.observers().pause));
+        cluster.hub.set_situation(episodes::STEADY);
+        let tally = Arc::clone(clients.tally());
+        let _ = cluster.completed.set(Box::new(move || tally.counts().0));
+        std::thread::scope(|scope| {
+            let faults = scope.spawn(|| {
+                let ended = if has_episodes(&self.spec.entries) || self.spec.options.upgrade_from.is_some() {
+                    vec![Some(episodes::run(self, cluster, clients, start).map(|()| None))]
+                } else {
+                    self.all_faults(cluster, start)
+                };
+                over.set();
+                ended
+            });
+            let watched = self.watch(cluster, clients, start, &over);
+            self.session.stop.set();
+            let ended = cluster
+                .waits
+                .during("the last fault to end", || faults.join())
+                .unwrap_or_else(|_| vec![None]);
+            watched?;
+            let mut pending = None;
+            for ended in ended {
+                match ended.context("a nemesis thread panicked; see its message above")? {
+                    Ok(left) => pending = pending.or(left),
+                    Err(ScheduleError::Store(error)) => return Err(error.into()),
+                    Err(ScheduleError::NotVerified { name, reason }) => {
+                        let fault = if name == reason.action { String::new() } else { format!("{name}: ") };
+                        let text = format!("fault not verified: {fault}{reason}");
+                        self.session.report(Problem::new(ProblemKind::SetUp, text));
+                    }
+                    Err(error @ ScheduleError::NotStarted { .. }) => {
+                        let text = format!("a node did not restart: {error}");
+                        self.session.report(Problem::new(ProblemKind::NotRecovered, text));
+                    }
+                }
+            }
+            let outdated = Vec::from_iter(cluster.system().outdated().iter().map(ToString::to_string));
+            if !outdated.is_empty() {
+                let description = format!("the upgrade did not finish: {} not replaced", outdated.join(", "));
+                self.session.report(Problem::new(ProblemKind::SetUp, description));
+            }
+            Ok(pending)
+        })
+    }
+
+    /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
+    fn all_faults(&self, target: &Cluster, start: Instant) -> Vec<Option<ThreadResult>> {
+        let (active_faults, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
+        let changes = Changes {
+            plan: &self.session.plan,
+            target,
+            events: &self.session.events,
+            now_ns: &now_ns,
+            active_faults: &active_faults,
+            start,
+            timeout: CHANGE_TIMEOUT,
+            stop: self.session.stop,
+        };
+        let ended = |outcome: ThreadResult| outcome.inspect_err(|_| self.session.stop.set());
+        // A change may need every node.
+        let change = |kind| match changes.run(kind) {
+            Err(ScheduleError::NotVerified { .. } | ScheduleError::NotStarted { .. })
+                if target.has_any_failed(start) =>
+            {
+                Ok(None)
+            }
+            outcome => outcome,
+        };
+        std::thread::scope(|scope| {
+            let kinds = FaultKind::families().filter(|kind| kind.is_change());
+            let mut threads: Vec<_> = kinds.map(|kind| scope.spawn(move || ended(change(kind)))).collect();
+            threads.push(scope.spawn(|| {
+                let log = FaultLog { events: &self.session.events, now_ns: &now_ns };
+                let entries = self.spec.entries.clone();
+                let schedule =
+                    TimedFaults::of_entries(self.spec.settings(), entries, target, log, &active_faults)
+                        .without(self.spec.excluded);
+                ended(schedule.run(start, self.session.stop).map(|()| None))
+            }));
+            threads.into_iter().map(|thread| thread.join().ok()).collect()
+        })
+    }
+
+    /// Restores the cluster's initial membership, and returns whether it has that.
+    pub(super) fn restore_members(
+        &self,
+        cluster: &Cluster,
+        pending: Option<Pending>,
+    ) -> anyhow::Result<bool> {
+        // Without spares, an episode always completes its change.
+        if !self.spec.settings().faults.contains(&FaultKind::Members)
+            || !cluster.system().capabilities().admits_spares
+        {
+            return Ok(true);
+        }
+        if !cluster.lost().is_empty() {
+            return Ok(has_episodes(&self.spec.entries));
+        }
+        let asked_ns = self.session.now_ns();
+        if let Some(failed) = restore(cluster, &self.session.plan, RESTORE_TIME_MAX) {
+            let limit = RESTORE_TIME_MAX.as_secs();
+            let description =
+                format!("the cluster did not restore its initial membership within {limit} s: {failed}");
+            self.session.report_unavailable(description);
+            return Ok(false);
+        }
+        if let Some(Pending { fault, began: true }) = pending {
+            let log = FaultLog { events: &self.session.events, now_ns: &|| self.session.now_ns() };
+            log.undone(fault, vec![log.evidence(asked_ns, "the initial membership is restored")])?;
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,124 @@
+//! Connects a run to the events of its cluster: loads the memory, and stores what was seen and struck.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ordeal_base::threads::Lock;
+use ordeal_cluster::Cluster;
+use ordeal_cluster::observe::memory::{Class, Memories, Memory};
+use ordeal_cluster::observe::{Hit, Kind, Pattern};
+use ordeal_lab::LabKind;
+use ordeal_lab::disk::{Disk, DiskModel};
+use ordeal_lab::net::kernel::connections::{ConnectionWatch, Transition};
+use ordeal_plan::FaultKind;
+use ordeal_results::artifacts::{Coverage, Event, EventCount};
+
+use super::Run;
+use super::nemesis::trigger::TRIGGER_NOT_FIRED;
+
+impl Run<'_> {
+    /// Runs `drive`, and afterwards stores the events whatever it returned.
+    pub(super) fn observed(
+        &self,
+        cluster: &Cluster,
+        drive: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        // The name without the version, so that the memory outlasts an upgrade.
+        let name = self.session.system.name();
+        let name = name.split(" (").next().unwrap_or_default();
+        if let Some(path) = &self.spec.options.memory {
+            cluster.hub.remember(Memories::read(path)?.systems.remove(name).unwrap_or_default());
+        }
+        if let Some(model) = self.spec.options.disk_model {
+            cluster.disks().for_each(|disk| disk.set_model(model));
+        }
+        cluster.hub.forget_writers();
+        cluster.observe_traffic();
+        let connections = self.watch_connections(cluster)?;
+        let result = drive();
+        drop(connections);
+        cluster.observe_traffic();
+
+        let own = cluster.hub.with_own(|own| own.clone());
+        let stored = self
+            .cover(cluster, &own)
+            .and_then(|()| Ok(self.session.dir.write_observations(&cluster.hub.take_journal())?));
+        let remembered = self.spec.options.memory.iter().try_for_each(|path| {
+            Memories::update(path, |memories| memories.systems.entry(name.to_owned()).or_default().add(&own))
+        });
+        result.and(stored).and(remembered)
+    }
+
+    fn watch_connections(&self, cluster: &Cluster) -> anyhow::Result<Option<ConnectionWatch>> {
+        if self.choice.kind != LabKind::Kernel || cluster.nodes().len() < 2 || self.spec.entries.is_empty() {
+            return Ok(None);
+        }
+        let hub = Arc::clone(&cluster.hub);
+        let report = move |Transition { node, port, is_open }| {
+            hub.event(node, if is_open { Kind::Connect } else { Kind::Disconnect }, &port.to_string());
+        };
+        ConnectionWatch::start(report).map(Some)
+    }
+
+    fn cover(&self, cluster: &Cluster, own: &Memory) -> anyhow::Result<()> {
+        let events = self.session.dir.read_events()?;
+        let mut coverage = self.coverage.locked();
+        coverage.by_role = self.fault_table(cluster);
+        for (name, class) in own.events.iter().chain(&own.templates) {
+            for pattern in Pattern::of_class(name) {
+                let list = match pattern.kind {
+                    Kind::Call(..) => &mut coverage.crash_points,
+                    Kind::Log => &mut coverage.log_templates,
+                    _ => continue,
+                };
+                let moments = [false, true].map(|is_starting| Hit::moment(pattern.kind, is_starting));
+                let struck = moments.iter().map(|moment| class.times_struck(moment)).sum();
+                list.push(EventCount { event: pattern.to_string(), seen: Class::times_seen(class), struck });
+            }
+            if let Some(files) = name.strip_prefix("damage ") {
+                coverage.damaged_files.insert(files.to_owned(), class.times_struck(""));
+            }
+        }
+        self.note_missed_faults(&events, &mut coverage);
+        for node in cluster.nodes().iter().filter(|&&node| cluster.has_outlasted_grace(node)) {
+            self.session.screen.say(&format!(
+                "note: {node} did not exit within its grace period, and was killed; \
+                 see `stop_signal` and `stop_grace_period`"
+            ));
+        }
+        let refused = BTreeSet::from_iter(cluster.disks().flat_map(Disk::unsupported));
+        let missed = cluster.disks().any(Disk::misses_syncs).then_some("sync and syncfs on this machine");
+        for call in refused.into_iter().chain(missed) {
+            self.session.screen.say(&format!(
+                "note: the simulated disk does not support {call}; a failure may be due to that"
+            ));
+        }
+        if events.iter().any(|event| matches!(event, Event::FaultBegan { kind: FaultKind::Power, .. })) {
+            coverage.disk_model = Some(if cluster.disks().any(Disk::has_lost_beyond_ext4) {
+                DiskModel::Strict
+            } else {
+                DiskModel::Ext4
+            });
+        }
+        Ok(())
+    }
+
+    /// Lists the timed faults that did not happen. A drawn one may be skipped, but a written one is the point of its test.
+    fn note_missed_faults(&self, events: &[Event], coverage: &mut Coverage) {
+        for event in events {
+            let Event::FaultMissed { fault: number, reason, .. } = event else { continue };
+            let Some(entry) = self.spec.entries.get(*number) else { continue };
+            let Some(fault) = entry.fault() else { continue };
+            if let Some(trigger) = &entry.trigger
+                && reason == TRIGGER_NOT_FIRED
+            {
+                coverage.unfired_triggers.push(trigger.to_string().trim_end_matches(':').to_owned());
+            } else if self.spec.is_written {
+                coverage.skipped_faults.push(format!("{fault} ({reason})"));
+            }
+        }
+        for fault in &self.spec.late_faults {
+            coverage.skipped_faults.push(format!("{fault} (it starts after --time)"));
+        }
+    }
+}

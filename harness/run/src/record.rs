@@ -1,0 +1,80 @@
+//! Writes the run's schedule: first as planned, and at the end as executed.
+
+use std::time::Duration;
+
+use ordeal_base::threads::Lock;
+use ordeal_plan::{Entry, Item, Schedule, TIME_MS_MIN, has_episodes};
+use ordeal_results::artifacts::{Event, StoreError};
+
+use super::Run;
+
+impl Run<'_> {
+    pub(super) fn write_planned(&self) -> Result<(), StoreError> {
+        self.write_schedule(self.session.plan.entries.clone(), None, "as planned")
+    }
+
+    /// Missed faults are kept as planned. Faults whose time never came are left out.
+    pub(super) fn write_executed(&self) -> Result<(), StoreError> {
+        let has_episodes = has_episodes(&self.spec.entries);
+        let mut faults = if has_episodes { self.episodes_as_executed() } else { self.faults_as_executed()? };
+        faults.sort_by_key(|planned| planned.at_ms);
+        // From here on, the run is one of the length that it turned out to have.
+        let end_ms = faults.iter().map(Entry::until_ms).fold(TIME_MS_MIN, u64::max);
+        // Timed faults extend a run when they wait for a count of operations.
+        let may_extend = self.spec.may_extend || !has_episodes;
+        let is_extended =
+            may_extend && faults.last().is_some_and(|last| last.at_ms >= self.spec.settings().time_ms);
+        let time_ms = (self.spec.options.auto_time || is_extended).then_some(end_ms);
+        if let Some(time_ms) = time_ms {
+            let mut plan = self.session.plan.clone();
+            plan.settings.time_ms = time_ms;
+            self.session.dir.write_plan(&plan)?;
+        }
+        self.write_schedule(faults, time_ms, "as executed; `ordeal run --schedule` runs it again")
+    }
+
+    fn episodes_as_executed(&self) -> Vec<Entry> {
+        let spans = &self.coverage.locked().episodes;
+        let mut executed = Vec::new();
+        for (span, episode) in spans.iter().zip(self.executed_episodes.locked().iter()) {
+            executed.push(Entry::from(Entry {
+                at_ms: self.spec.entries[0].at_ms + (span.from_ns - spans[0].from_ns) / 1_000_000,
+                for_ms: (span.until_ns - span.from_ns).div_ceil(1_000_000),
+                trigger: None,
+                item: Item::Episode(episode.clone()),
+            }));
+        }
+        executed
+    }
+
+    fn faults_as_executed(&self) -> Result<Vec<Entry>, StoreError> {
+        let mut executed = Vec::new();
+        for event in self.session.dir.read_events()? {
+            match event {
+                Event::FaultBegan { done: Some(done), .. } => executed.push(done),
+                Event::FaultMissed { fault, .. } => {
+                    executed.extend(self.session.plan.entries.get(fault).cloned());
+                }
+                _ => {}
+            }
+        }
+        Ok(executed)
+    }
+
+    fn write_schedule(
+        &self,
+        faults: Vec<Entry>,
+        time_ms: Option<u64>,
+        comment: &str,
+    ) -> Result<(), StoreError> {
+        let mut options = self.spec.stored_options();
+        if let Some(time_ms) = time_ms {
+            options.time = Some(Duration::from_millis(time_ms));
+            options.auto_time = false;
+        }
+        // The measurement is in real time, but the setting is on the nodes' clocks.
+        let measured = self.coverage.locked().failover_ms.map(Duration::from_millis);
+        options.failover = options.failover.or(measured.map(|time| options.speed().to_node(time)));
+        self.session.dir.write_schedule(&Schedule { options, entries: faults }, comment)
+    }
+}

@@ -1,0 +1,108 @@
+//! Notes what the nodes of a new cluster can do. Only that is required of them after a fault.
+//!
+//! A node that is missed here may later be stuck unnoticed. So time alone never shows that a node lacks an ability: it
+//! must also have been asked often enough.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::Lock;
+use ordeal_system::NodeRole;
+use ordeal_workload::Sample;
+
+use super::abilities::Ability;
+use super::{Check, LONG_WAIT};
+
+/// How long the nodes of a new cluster get to show what they can do, on top of the time of their start.
+const BASELINE_TIME: Duration = Duration::from_secs(1);
+/// How long they get if the answers come slowly, on top of twice the time of their start.
+const BASELINE_TIME_MAX: Duration = Duration::from_secs(15);
+/// A node that lacks an ability is asked at least this often.
+const POLLS_MIN: u32 = 5;
+
+impl Check<'_> {
+    /// Waits until a new cluster serves, and notes what its nodes can do.
+    pub(crate) fn take_baseline(mut self) -> anyhow::Result<()> {
+        let wait = self.cluster.waits.begin("the cluster to take a write");
+        self.state.probes.connect(self.cluster, self.run.spec.settings(), Duration::ZERO)?;
+        let (nodes, limit) = (self.cluster.nodes(), self.run.stall_limit(self.cluster));
+        let serves = self.poll_until(nodes, nodes, limit, |check| check.survey.takes_writes);
+        ensure!(serves || (self.give_up)(), "the cluster does not serve within {} s", limit.as_secs());
+        wait.set("each node to answer its probes");
+        // A node that caches the first value for ever must not pass for one that shows new writes.
+        self.survey = self.state.probes.renew_marker(&self.survey);
+        let (began, (least, most)) = (Instant::now(), self.baseline_times());
+        for polls in 1.. {
+            self.poll(nodes, nodes);
+            let limit = if polls < POLLS_MIN { most } else { least };
+            if self.shows_everything() || began.elapsed() >= limit || (self.give_up)() {
+                break;
+            }
+            self.pause();
+        }
+        (self.state.baseline, self.state.pids) = (self.survey.shown.clone(), self.survey.pids.clone());
+        nodes.iter().for_each(|&node| _ = self.state.baseline.add(Ability::Runs, node));
+        Ok(())
+    }
+
+    /// If no probe can read, waits until the clients get answers, and notes the nodes that give them.
+    pub(crate) fn sample_clients(mut self) {
+        let Some(clients) = self.clients.filter(|_| self.needs_clients()) else { return };
+        let (service, nodes) = (&clients.service, &self.cluster.serving_nodes());
+        service.watch(nodes);
+        let (least, most) = self.baseline_times();
+        let is_sampled = || {
+            let is_settled = |&node: &NodeId| match service.sample(node) {
+                Sample::Reliable | Sample::NoClient => true,
+                Sample::Unreliable => self.since.elapsed() >= least,
+                Sample::Doubtful | Sample::TooSmall => false,
+            };
+            let awaits_write =
+                clients.writes() == 0 && self.since.elapsed() < BASELINE_TIME + self.cluster.start_time;
+            !awaits_write && nodes.iter().all(is_settled)
+        };
+        let wait = self.cluster.waits.begin("the first answers to the clients");
+        while !is_sampled() && self.since.elapsed() < most && !(self.give_up)() {
+            if let Some(node) = nodes
+                .iter()
+                .find(|&&node| matches!(service.sample(node), Sample::Doubtful | Sample::TooSmall))
+            {
+                wait.set(&format!("{node} to answer enough requests before the first fault"));
+            }
+            self.pause();
+        }
+        // A workload that is not built in may run out of writes that can succeed.
+        self.state.had_writes = clients.writes() > 0 && self.run.workloads[0].builtin().is_some();
+        for &node in nodes {
+            match service.sample(node) {
+                Sample::Reliable => _ = self.state.baseline.add(Ability::Serves, node),
+                Sample::TooSmall => self.run.coverage.locked().unchecked_nodes.push(node.to_string()),
+                Sample::Doubtful | Sample::Unreliable | Sample::NoClient => {}
+            }
+        }
+    }
+
+    /// Returns the shortest and the longest wait for a node that does not show an ability.
+    fn baseline_times(&self) -> (Duration, Duration) {
+        let start_time = self.cluster.start_time;
+        (BASELINE_TIME + start_time.min(LONG_WAIT), BASELINE_TIME_MAX + 2 * start_time)
+    }
+
+    /// Returns whether each probe of the system has been answered, and by all nodes of a role or by none.
+    fn shows_everything(&self) -> bool {
+        let (shown, capabilities) = (&self.survey.shown, self.cluster.system().capabilities());
+        let is_uniform_in = |role: &NodeRole, ability| {
+            [0, role.nodes.len()].contains(&role.nodes.iter().filter(|&&it| shown.has(ability, it)).count())
+        };
+        let probes = [
+            (Ability::ReportsStatus, capabilities.reports_leader),
+            (Ability::Applies, capabilities.reports_applied),
+            (Ability::Reads, capabilities.takes_probe_writes && capabilities.takes_probe_reads),
+        ];
+        probes.into_iter().all(|(ability, is_declared)| {
+            (!is_declared || shown.count(ability) > 0)
+                && self.cluster.roles().iter().all(|role| is_uniform_in(role, ability))
+        }) && shown.count(Ability::Reads) == shown.count(Ability::ShowsWrites)
+    }
+}

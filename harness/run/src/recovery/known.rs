@@ -1,0 +1,134 @@
+//! Stops waiting for a failure that the night already knows, or in a run that has already seen a violation.
+//!
+//! To prove that a node is stuck takes half a minute or more, and a system with such a bug shows it in run after run. A
+//! shorter wait proves nothing, so the run ends as undecided. Its history is still checked. The same goes for a run in
+//! which the cluster has already failed, since that failure is the likely cause.
+//!
+//! After a violation, the result of the run is settled. The shorter wait then only gives a warning.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::Lock;
+use ordeal_base::units::nanos;
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_results::artifacts::{Warning, WarningKind};
+
+use super::{Ability, Check, describe_outage};
+
+/// The environment variable in which a night lists the signatures of those failures, one on each line. Without
+/// it, every wait is in full.
+pub const KNOWN_FAILURES_VARIABLE: &str = "ORDEAL_KNOWN_FAILURES";
+/// The shorter wait is the longest of this time, so many failovers and so many starts.
+const WAIT_MIN: Duration = Duration::from_secs(6);
+const WAIT_FAILOVERS: u32 = 5;
+const WAIT_STARTS: u32 = 2;
+/// After a violation, it allows for only so many failovers.
+const VIOLATION_WAIT_FAILOVERS: u32 = 2;
+/// It then also ends after this many times as long on the clock, even on a busy machine or while a node catches up.
+const VIOLATION_WAITS_MAX: u32 = 2;
+
+impl Check<'_> {
+    /// Ends the run if it has stalled for the shorter wait, and a known failure explains that.
+    pub(super) fn abandon_if_known(
+        &mut self,
+        missing: &BTreeMap<NodeId, Ability>,
+        stall: Duration,
+        limit: Duration,
+    ) -> bool {
+        if stall < self.shorter_wait(WAIT_FAILOVERS) {
+            return false;
+        }
+        let Ok(known) = std::env::var(KNOWN_FAILURES_VARIABLE) else { return false };
+        let session = &self.run.session;
+        let own_failure = session.first_signature(Cause::Cluster);
+        let Some(signature) = self.known_signature(&known, missing, limit).or(own_failure) else {
+            return false;
+        };
+        self.run.coverage.locked().known_failure = Some(signature);
+        let text = "the wait for recovery was cut short, because the night has already seen this failure";
+        session.report(Problem::new(ProblemKind::Undecided, text));
+        self.abandon(missing);
+        true
+    }
+
+    /// Ends the run if it has seen a violation, and has waited for the shorter time.
+    pub(super) fn abandon_after_violation(
+        &mut self,
+        missing: &BTreeMap<NodeId, Ability>,
+        stall: Duration,
+        waited: Duration,
+    ) -> bool {
+        let Some(wait) = self.wait_after_violation(missing) else { return false };
+        if stall < wait && waited < VIOLATION_WAITS_MAX * wait {
+            return false;
+        }
+        let obstacle = match self.obstacle(missing) {
+            Some((node, ability)) => format!("{node} {}", ability.lack()),
+            None => "the cluster takes no writes".to_owned(),
+        };
+        let message =
+            format!("{obstacle} after {} s; the violation cut the wait for recovery short", waited.as_secs());
+        let session = &self.run.session;
+        let since_ns = nanos(self.since.duration_since(session.origin));
+        session.warn(Warning::new(
+            WarningKind::RecoveryCutShort,
+            missing.keys().copied().collect(),
+            since_ns,
+            message,
+        ));
+        self.state.was_cut_short = true;
+        self.abandon(missing);
+        true
+    }
+
+    /// Returns the longest stall that is allowed, if a violation has been seen.
+    pub(super) fn wait_after_violation(&self, missing: &BTreeMap<NodeId, Ability>) -> Option<Duration> {
+        self.run.violation_seen()?;
+        // An election or a start is worth its time, because the final reads need it.
+        let is_starting = missing.values().any(|ability| *ability <= Ability::Listens);
+        if is_starting || !self.survey.takes_writes {
+            return Some(self.shorter_wait(VIOLATION_WAIT_FAILOVERS));
+        }
+        Some(WAIT_MIN)
+    }
+
+    fn shorter_wait(&self, failovers: u32) -> Duration {
+        let failover = Duration::from_millis(self.run.coverage.locked().failover_ms.unwrap_or(0));
+        WAIT_MIN.max(failovers * failover).max(WAIT_STARTS * self.cluster.start_time)
+    }
+
+    fn abandon(&mut self, missing: &BTreeMap<NodeId, Ability>) {
+        self.run.session.stop.set();
+        if self.survey.takes_writes {
+            // The other nodes still get their final reads.
+            for &node in missing.keys() {
+                self.cluster.mark_lost(node);
+            }
+        } else {
+            self.state.is_down = true;
+        }
+    }
+
+    /// Returns a line of `known`, if a report after `limit` would have only failures that are listed there.
+    fn known_signature(
+        &self,
+        known: &str,
+        missing: &BTreeMap<NodeId, Ability>,
+        limit: Duration,
+    ) -> Option<String> {
+        let reasons = if self.survey.takes_writes {
+            missing.iter().map(|(&node, &ability)| self.describe_stuck_node(node, ability, limit)).collect()
+        } else {
+            vec![describe_outage(missing, limit)]
+        };
+        let mut signature = None;
+        for reason in reasons {
+            let problem = Problem::new(ProblemKind::NotRecovered, reason);
+            signature = Some(known.lines().find(|line| problem.has_signature(line))?);
+        }
+        signature.map(str::to_owned)
+    }
+}

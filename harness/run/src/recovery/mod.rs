@@ -1,0 +1,417 @@
+//! The recovery check: once the faults are healed, the cluster must take writes, and each node must do again what it
+//! did before the first fault.
+//!
+//! The check injects nothing, because an election or a restart cures most stuck nodes. It waits for as long as anything
+//! gets better. `probes` observes the nodes, `baseline` notes what they do at first, and `abilities` compares the two.
+//! `known` ends the wait early for a failure that a night has already confirmed, and after a violation.
+
+mod abilities;
+mod baseline;
+pub mod known;
+mod probes;
+mod stall;
+
+use std::collections::BTreeMap;
+use std::sync::MutexGuard;
+use std::time::{Duration, Instant};
+
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::Lock;
+use ordeal_base::units::nanos;
+use ordeal_cluster::Cluster;
+use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_output::progress::explain;
+use ordeal_results::artifacts::Event;
+use ordeal_workload::Observers;
+
+use self::abilities::{Abilities, Ability};
+pub(super) use self::probes::client_setup;
+use self::probes::{Probes, Survey};
+pub(super) use self::stall::{STARVED_SHARE_MAX, StallClock, Times, Usage};
+use super::Run;
+use crate::nemesis::action_error::cause_of;
+
+/// A cluster is stuck if nothing gets better for the longest of this time, so many failovers and so many starts.
+const STALL_MIN: Duration = Duration::from_secs(30);
+const STALL_FAILOVERS: u32 = 10;
+const STALL_STARTS: u32 = 4;
+/// The check ends after this many such times, even if a node is still catching up or restarting.
+const STALLS_MAX: u32 = 10;
+/// The pause between probes is a tenth of the wait so far, within these bounds.
+const PAUSE_BOUNDS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+/// A wait is long after this time: it is announced, and the clients slow down.
+const LONG_WAIT: Duration = Duration::from_secs(3);
+
+/// The state of the check, from one healing to the next.
+#[derive(Default)]
+pub(super) struct Recovery {
+    probes: Probes,
+    baseline: Abilities,
+    /// Whether the workload's writes succeeded before the first fault.
+    had_writes: bool,
+    /// The processes that were last seen to work. Any other may still be starting.
+    pids: BTreeMap<NodeId, i32>,
+    /// Whether the cluster has been found to take no writes.
+    is_down: bool,
+    /// Whether a wait was ended because of a violation. The cluster may merely have been slow.
+    was_cut_short: bool,
+}
+
+/// One use of the check.
+pub(super) struct Check<'a> {
+    run: &'a Run<'a>,
+    cluster: &'a Cluster,
+    /// The workload's clients, while they run.
+    clients: Option<&'a Observers>,
+    give_up: &'a dyn Fn() -> bool,
+    state: MutexGuard<'a, Recovery>,
+    survey: Survey,
+    since: Instant,
+    /// How long the faults lasted. Retries back off, so reconnecting may take as long.
+    outage: Duration,
+}
+
+impl Recovery {
+    pub(super) fn is_down(&self) -> bool {
+        self.is_down
+    }
+
+    pub(super) fn was_cut_short(&self) -> bool {
+        self.was_cut_short
+    }
+}
+
+impl Run<'_> {
+    /// Begins a check of a cluster that has just been healed.
+    pub(super) fn recovery<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        clients: Option<&'a Observers>,
+        give_up: &'a dyn Fn() -> bool,
+    ) -> Check<'a> {
+        let state = self.recovery.locked();
+        if let Some(clients) = clients.filter(|_| state.baseline.count(Ability::Serves) > 0) {
+            clients.service.watch(&cluster.serving_nodes());
+        }
+        let (survey, since) = (state.probes.begin(clients), Instant::now());
+        Check { run: self, cluster, clients, give_up, state, survey, since, outage: Duration::ZERO }
+    }
+
+    /// Returns how long a healed cluster may go without progress.
+    pub(super) fn stall_limit(&self, cluster: &Cluster) -> Duration {
+        let measured = self.coverage.locked().failover_ms.map(Duration::from_millis);
+        let failover = self.spec.options.failover.max(measured).unwrap_or_default();
+        let declared = cluster.system().capabilities().recovery_timeout.unwrap_or_default();
+        STALL_MIN
+            .max(declared)
+            .max(failover.saturating_mul(STALL_FAILOVERS))
+            .max(STALL_STARTS * cluster.start_time)
+    }
+
+    /// Reports crashes and restarts their nodes. Returns whether enough of the cluster is left to go on.
+    pub(super) fn supervise(&self, cluster: &Cluster, is_healed: bool) -> bool {
+        let session = &self.session;
+        session.report_crashes(cluster);
+        if !session.system.capabilities().recovers {
+            return cluster.crashed().is_empty();
+        }
+        // A signal to the harness may have stopped the nodes too.
+        if !session.interrupt.is_requested()
+            && let Err(error) = cluster.restart_failed(is_healed)
+        {
+            session.report(Problem::of(cause_of(&error), explain(&error)));
+        }
+        cluster.has_quorum()
+    }
+
+    /// Returns whether the cluster must serve, although it may have lost nodes.
+    pub(super) fn must_serve(&self, cluster: &Cluster) -> bool {
+        cluster.lost().is_empty() || (cluster.has_quorum() && self.session.system.capabilities().fails_over)
+    }
+}
+
+impl Check<'_> {
+    /// Allows for faults that lasted this long.
+    pub(super) fn after(mut self, outage: Duration) -> Self {
+        self.outage = outage;
+        self
+    }
+
+    /// Returns whether only the workload's clients can show that a node serves.
+    pub(super) fn needs_clients(&self) -> bool {
+        self.state.baseline.count(Ability::Reads) == 0 && self.cluster.system().capabilities().recovers
+    }
+
+    /// Returns whether a node works again within `limit`. Other faults may be active, so it need not.
+    pub(super) fn has_recovered(mut self, node: NodeId, limit: Duration) -> bool {
+        let nodes = self.cluster.expected_nodes();
+        self.poll_until(&nodes, &self.nodes_to_read(&[node]), limit, |check| {
+            check.survey.takes_writes && check.missing(&[node]).is_empty()
+        })
+    }
+
+    /// Waits until the cluster takes writes and, with `all_nodes`, until every node has recovered. A node that does not
+    /// is reported, and lost. Returns whether the cluster serves.
+    pub(super) fn require(&mut self, all_nodes: bool) -> bool {
+        if self.state.is_down {
+            return false;
+        }
+        let _calm = self.cluster.calm();
+        self.survey.progress = Instant::now();
+        let (began, mut clock) = (Instant::now(), StallClock::default());
+        while !(self.give_up)() {
+            self.run.supervise(self.cluster, true);
+            let nodes = self.cluster.expected_nodes();
+            self.poll(&nodes, &self.nodes_to_read(if all_nodes { &nodes } else { &[] }));
+            let mut missing = self.missing(&nodes);
+            missing.retain(|_, ability| all_nodes || *ability == Ability::Runs);
+            if self.survey.takes_writes && missing.is_empty() {
+                if all_nodes {
+                    self.state.pids = self.survey.pids.clone();
+                }
+                return !nodes.is_empty() || self.cluster.has_quorum();
+            }
+            let limit = self.limit(&nodes, &missing);
+            let stall = clock.read(self.survey.progress, Instant::now(), || self.usage(&missing));
+            if stall >= limit {
+                let cores = std::thread::available_parallelism().map_or(1, usize::from);
+                return self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));
+            }
+            if self.abandon_if_known(&missing, stall, limit)
+                || self.abandon_after_violation(&missing, stall, began.elapsed())
+            {
+                return self.survey.takes_writes;
+            }
+            if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
+                let description = "the cluster was still recovering when the wait for it ended";
+                self.run.session.report(Problem::new(ProblemKind::Undecided, description));
+                return self.survey.takes_writes;
+            }
+            self.set_timeout(began.elapsed() >= 2 * LONG_WAIT);
+            self.announce(&missing, stall, limit);
+            self.pause();
+        }
+        false
+    }
+
+    /// Samples the use of the processors. While the cluster takes writes, only the nodes that are `missing` can be starved.
+    fn usage(&self, missing: &BTreeMap<NodeId, Ability>) -> Usage {
+        let mut awaited = Vec::new();
+        let mut working = Vec::new();
+        for node in self.cluster.all_nodes() {
+            if self.survey.takes_writes && !missing.contains_key(&node) {
+                working.push(self.cluster.cpu_times_of(node));
+            } else {
+                awaited.push(self.cluster.cpu_times_of(node));
+            }
+        }
+        Usage::of(awaited).with_working(working)
+    }
+
+    fn poll_until(
+        &mut self,
+        nodes: &[NodeId],
+        reads: &[NodeId],
+        limit: Duration,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> bool {
+        let began = Instant::now();
+        loop {
+            self.poll(nodes, reads);
+            if is_done(self) || began.elapsed() >= limit || (self.give_up)() {
+                return is_done(self);
+            }
+            self.pause();
+        }
+    }
+
+    fn poll(&mut self, nodes: &[NodeId], reads: &[NodeId]) {
+        let writers = self.clients.filter(|_| self.state.had_writes);
+        self.state.probes.write(&mut self.survey, writers);
+        for view in self.state.probes.ask(self.cluster, &mut self.survey, nodes, reads) {
+            self.run.monitor.observe(&self.run.session, &view);
+        }
+        for &node in nodes.iter().filter(|_| self.state.baseline.count(Ability::Serves) > 0) {
+            if self.clients.is_none_or(|clients| clients.service.has_answered(node)) {
+                self.survey.show(Ability::Serves, node);
+            }
+        }
+        self.missing(nodes).into_keys().for_each(|node| self.cluster.mark_recovering(node));
+    }
+
+    /// Returns the nodes at which a read is worth its time. One that is not answered takes a whole timeout.
+    fn nodes_to_read(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+        let (baseline, is_first) = (&self.state.baseline, self.survey.pids.is_empty());
+        let is_useful = |&node: &NodeId| match self.trusts_index() && baseline.has(Ability::Applies, node) {
+            true => self.since.elapsed() >= LONG_WAIT,
+            false => !is_first || baseline.has(Ability::Reads, node),
+        };
+        nodes.iter().copied().filter(is_useful).collect()
+    }
+
+    /// Whether a node that has caught up need not answer a read. After an election, reads may hang for seconds, so
+    /// only the check at the end of a run waits for both.
+    fn trusts_index(&self) -> bool {
+        self.clients.is_some()
+    }
+
+    fn missing(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, Ability> {
+        let mut shown = self.survey.shown.clone();
+        // A probe that gives no answer says nothing against a node that shows new writes.
+        for &node in nodes.iter().filter(|&&node| self.survey.shown.has(Ability::ShowsWrites, node)) {
+            if shown.add(Ability::ReportsStatus, node) {
+                shown.add(Ability::FinishesChanges, node);
+            }
+            if self.survey.lag(node).is_none() && self.since.elapsed() >= LONG_WAIT {
+                shown.add(Ability::Applies, node);
+            }
+        }
+        for &node in
+            nodes.iter().filter(|&&node| self.trusts_index() && self.survey.shown.has(Ability::Applies, node))
+        {
+            shown.add(Ability::Reads, node);
+            shown.add(Ability::ShowsWrites, node);
+        }
+        let mut missing = BTreeMap::new();
+        // A node can take over only from one of its own role.
+        for role in self.cluster.roles() {
+            let (mut baseline, mut own) = (self.state.baseline.clone(), nodes.to_vec());
+            baseline.retain(|_, node| role.nodes.contains(&node));
+            own.retain(|node| role.nodes.contains(node));
+            missing.extend(baseline.missing(&shown, &own));
+        }
+        // A change may need the node that is lost.
+        missing.retain(|_, ability| *ability != Ability::FinishesChanges || self.cluster.lost().is_empty());
+        missing
+    }
+
+    /// Returns how long the cluster may now go without progress.
+    fn limit(&self, nodes: &[NodeId], missing: &BTreeMap<NodeId, Ability>) -> Duration {
+        let is_new = |node: &NodeId| self.survey.pids.get(node) != self.state.pids.get(node);
+        let is_booting = |(node, ability): (&NodeId, &Ability)| is_new(node) && *ability <= Ability::Listens;
+        if !self.survey.takes_writes && !self.run.must_serve(self.cluster) && !missing.iter().any(is_booting)
+        {
+            return if nodes.is_empty() { Duration::ZERO } else { LONG_WAIT + 2 * self.cluster.start_time };
+        }
+        let stall = self.run.stall_limit(self.cluster).max(2 * self.outage);
+        // Nodes wait for each other, so one that starts may hold up the rest.
+        if nodes.iter().any(is_new) {
+            stall.max(self.cluster.system().capabilities().start_timeout)
+        } else {
+            stall
+        }
+    }
+
+    /// Reports what is stuck, and returns whether the cluster serves nevertheless. A node that other programs have
+    /// crowded out may merely be unable to keep up.
+    fn report(
+        &mut self,
+        missing: &BTreeMap<NodeId, Ability>,
+        limit: Duration,
+        was_crowded_out: bool,
+    ) -> bool {
+        let session = &self.run.session;
+        // The diagnosis looks at the time before this event.
+        let at_ns = nanos(self.since.duration_since(session.origin));
+        let report = |action: String, reason: String| {
+            match was_crowded_out {
+                true => {
+                    let text = format!("the machine was too busy to tell why {reason}");
+                    session.report(Problem::new(ProblemKind::Undecided, text));
+                }
+                false => session.report_unavailable(&reason),
+            }
+            let event = Event::NotVerified { at_ns, fault: None, action, reason };
+            session.report_error(session.events.write(&event).map_err(Into::into));
+        };
+        if !self.survey.takes_writes {
+            self.state.is_down = true;
+            if self.run.must_serve(self.cluster) {
+                report("recovery".to_owned(), describe_outage(missing, limit));
+            }
+            return false;
+        }
+        for (&node, &ability) in missing {
+            report(format!("recovery of {node}"), self.describe_stuck_node(node, ability, limit));
+            self.cluster.mark_lost(node);
+        }
+        if !self.cluster.has_quorum() {
+            session.stop.set();
+        }
+        true
+    }
+
+    fn describe_stuck_node(&self, node: NodeId, ability: Ability, limit: Duration) -> String {
+        let mut reason = format!(
+            "{node} did not recover within {} s without faults: it {}",
+            limit.as_secs(),
+            ability.lack()
+        );
+        if ability == Ability::Applies
+            && let Some((group, index, target)) = self.survey.lag(node)
+        {
+            reason += &format!(" (g{group}: index {index} of {target})");
+        }
+        reason
+    }
+
+    fn announce(&self, missing: &BTreeMap<NodeId, Ability>, stall: Duration, limit: Duration) {
+        if self.since.elapsed() < LONG_WAIT {
+            return;
+        }
+        self.clients.iter().for_each(|clients| clients.trickle(true));
+        let line = match self.obstacle(missing) {
+            Some((node, ability)) => {
+                format!("waiting for {}, which {}", self.run.session.names.label(node), ability.lack())
+            }
+            None => "waiting for the cluster to take writes".to_owned(),
+        };
+        let limit = self.wait_after_violation(missing).map_or(limit, |wait| wait.min(limit));
+        let (stall, limit) = (stall.as_secs(), limit.as_secs());
+        let is_starved = self.survey.progress.elapsed().as_secs() > stall + LONG_WAIT.as_secs();
+        let starved = if is_starved { ", not counting waits for a processor" } else { "" };
+        let line = format!("{line} ({stall} of at most {limit} s without progress{starved})");
+        // Until then, another thread shows the progress.
+        if self.run.session.stop.is_set() {
+            self.run.session.screen.progress(|| self.run.noting_violation(line.clone()));
+        }
+        *self.run.waiting_for.locked() = Some(line);
+    }
+
+    /// Returns the first node for which the check waits, or `None` if it waits only for the cluster to take writes.
+    fn obstacle(&self, missing: &BTreeMap<NodeId, Ability>) -> Option<(NodeId, Ability)> {
+        let is_cause = |ability: Ability| self.survey.takes_writes || ability <= Ability::ReportsStatus;
+        missing.iter().map(|(&node, &ability)| (node, ability)).find(|(_, ability)| is_cause(*ability))
+    }
+
+    /// Short timeouts notice a recovery sooner, but a slow answer is an answer too.
+    fn set_timeout(&mut self, is_long: bool) {
+        let least = LONG_WAIT * u32::from(is_long);
+        let connected = self.state.probes.connect(self.cluster, self.run.spec.settings(), least);
+        self.run.session.report_error(connected);
+    }
+
+    fn pause(&self) {
+        std::thread::sleep((self.since.elapsed() / 10).clamp(PAUSE_BOUNDS.0, PAUSE_BOUNDS.1));
+    }
+}
+
+fn describe_outage(missing: &BTreeMap<NodeId, Ability>, limit: Duration) -> String {
+    let mut reason = format!("the cluster did not serve again within {} s", limit.as_secs());
+    for (node, ability) in missing {
+        if *ability <= Ability::ReportsStatus {
+            reason += &format!("\n({node} {})", ability.lack());
+        }
+    }
+    reason
+}
+
+impl Drop for Check<'_> {
+    fn drop(&mut self) {
+        *self.run.waiting_for.locked() = None;
+        if let Some(clients) = self.clients {
+            clients.service.watch(&[]);
+            clients.trickle(false);
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! The lifecycle that plans and scenarios share: create the run directory, start a cluster, let a driver use
+//! it, stop it, check the history, and write the verdict.
+//!
+//! Once a session exists, errors become problems. Whatever was recorded is always checked.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use ordeal_base::latch::Latch;
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::Lock;
+use ordeal_base::units::nanos;
+use ordeal_cluster::{Cluster, ClusterConfig, Crash};
+use ordeal_history::{Budget, Header, Recorder};
+use ordeal_lab::Lab;
+use ordeal_lab::clocks::Speed;
+use ordeal_lab::disk::Disks;
+use ordeal_output::exit::Cause;
+use ordeal_output::interrupt::Interrupt;
+use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_output::progress::{Screen, explain};
+use ordeal_output::secrets;
+use ordeal_plan::{FaultKind, NodeNames, Plan};
+use ordeal_report as report;
+use ordeal_report::quick_unknowns::name_unrecognized_error;
+use ordeal_results::artifacts::{Coverage, Event, EventLog, RunDir, Store, Summary, Warning, named_problem};
+use ordeal_results::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
+use ordeal_results::verdict::{RunFacts, conclude_run, histories, speed};
+use ordeal_system::System;
+use ordeal_workload::registry::Entry;
+
+/// A signal to the whole process tree may stop the nodes this long before the harness sees it.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// One run in progress.
+pub struct Session<'a> {
+    pub plan: Plan,
+    pub dir: RunDir,
+    pub origin: Instant,
+    pub recorder: Arc<Recorder>,
+    pub events: EventLog,
+    pub system: Arc<dyn System>,
+    pub names: NodeNames,
+    pub screen: &'a Screen,
+    pub interrupt: &'a Interrupt,
+    /// Set when clients and faults must stop.
+    pub stop: &'a Latch,
+    /// Whether its cluster is prepared for function stalls.
+    pub(super) has_stalls: bool,
+    problems: Mutex<Vec<Problem>>,
+    reported_crashes: Mutex<Vec<Crash>>,
+    is_workload_complete: AtomicBool,
+}
+
+impl<'a> Session<'a> {
+    /// Creates the run directory with the plan, an empty history and an empty event log. A scenario has no
+    /// `workloads`.
+    pub fn create(
+        store: &Path,
+        plan: Plan,
+        workloads: &[Entry],
+        system: Arc<dyn System>,
+        screen: &'a Screen,
+        interrupt: &'a Interrupt,
+        stop: &'a Latch,
+    ) -> anyhow::Result<Self> {
+        let seed = plan.settings.seed;
+        let dir = Store::prepare(store)?.create_run(jiff::Zoned::now().datetime(), seed)?;
+        if !workloads.is_empty() {
+            dir.write_workload(&histories::record_of(workloads))?;
+        }
+        dir.write_plan(&plan)?;
+        system.save(dir.path())?;
+        let names = NodeNames::of(&system.capabilities());
+        dir.write_names(&names)?;
+        let mut header = Header::default();
+        header.notes.insert("run".to_owned(), dir.name());
+        header.notes.insert("seed".to_owned(), seed.to_string());
+        header.notes.extend(plan.scenario.clone().map(|name| ("scenario".to_owned(), name)));
+        let origin = Instant::now();
+        let recorder = match workloads.first().is_none_or(Entry::is_key_value) {
+            true => Recorder::create_at(&dir.history(), &header, origin)?,
+            false => Recorder::create_empty(&dir.history(), origin)?,
+        };
+        Ok(Session {
+            recorder: Arc::new(recorder),
+            events: EventLog::create(&dir.events())?,
+            has_stalls: false,
+            problems: Mutex::default(),
+            reported_crashes: Mutex::default(),
+            is_workload_complete: AtomicBool::new(false),
+            plan,
+            dir,
+            origin,
+            system,
+            names,
+            screen,
+            interrupt,
+            stop,
+        })
+    }
+
+    /// Starts the plan's cluster on a network, runs `drive`, and stops the cluster whatever `drive` returns.
+    pub fn with_cluster(
+        &self,
+        (nodes, disks, speed): (Vec<NodeId>, Disks, Speed),
+        lab: Arc<dyn Lab>,
+        drive: impl FnOnce(&Cluster) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        self.phase("start")?;
+        let (settings, origin) = (&self.plan.settings, self.origin);
+        let config = ClusterConfig {
+            nodes,
+            spares: Vec::from_iter(self.spare()),
+            dir: self.dir.nodes(),
+            ready_timeout: self.system.capabilities().start_timeout,
+            disks,
+            clocks: settings.faults.contains(&FaultKind::Clocks),
+        };
+        let (system, clock) = (Arc::clone(&self.system), Arc::new(move || nanos(origin.elapsed())));
+        let cluster = Cluster::start_unless(
+            (config, speed),
+            self.has_stalls,
+            lab,
+            system,
+            clock,
+            &self.screen.waits,
+            &|| self.interrupt.is_requested(),
+        )?;
+        self.report_error(drive(&cluster));
+        self.report_error(self.check_clients().and(cluster.check_speed()));
+        self.report_error(self.phase("stop"));
+        self.report_crashes(&cluster);
+        let _wait = self.screen.waits.begin("the nodes to stop");
+        cluster.stop();
+        // A node may also panic while it shuts down.
+        self.report_crashes(&cluster);
+        cluster.close_disks()
+    }
+
+    /// Checks the history, writes the verdict and the report, and masks the secrets in what other programs have written.
+    /// A passing run drops its data directories.
+    pub fn conclude(
+        &self,
+        facts: RunFacts,
+        coverage: Option<(Coverage, Expected)>,
+        budget: &Budget,
+    ) -> anyhow::Result<Summary> {
+        // The checker comes first, since it must see the values that the clients saw.
+        let summary = self.judge(facts, coverage, budget);
+        if let Err(error) = secrets::mask_tree(self.dir.path()) {
+            self.screen.say(&format!("error: {}", explain(&error)));
+        }
+        summary
+    }
+
+    fn judge(
+        &self,
+        mut facts: RunFacts,
+        coverage: Option<(Coverage, Expected)>,
+        budget: &Budget,
+    ) -> anyhow::Result<Summary> {
+        if self.interrupt.is_requested() {
+            self.report(Problem::new(ProblemKind::Interrupted, "interrupted"));
+        }
+        self.report_error(self.phase("check"));
+        let synced = self.recorder.sync().map_err(Into::into);
+        facts.broke_off = synced.is_err();
+        self.report_error(synced);
+        facts.system = self.system.name();
+        // The diagnosis names the episodes. An error shows when the complete coverage is written.
+        coverage.iter().for_each(|(coverage, _)| _ = self.dir.write_coverage(coverage));
+        let is_complete = self.is_workload_complete.load(Ordering::Relaxed);
+        let problems = self.problems.locked().clone();
+        let wait = self.screen.waits.begin("the checker");
+        let mut concluded = conclude_run(&self.dir, facts, problems, is_complete, budget, &|progress| {
+            wait.set(&format!(
+                "the checker, which has done {} of {} keys",
+                progress.keys_done, progress.keys
+            ));
+        })?;
+        wait.set("the report");
+        let covered = coverage.map_or(Ok(()), |(mut coverage, expected)| {
+            ordeal_results::verdict::coverage::complete(&mut coverage, &concluded);
+            let mut problems = self.dir.read_problems(&concluded.summary);
+            if let Some(record) = &mut coverage.speed {
+                record.too_high = speed::too_high(record.factor, &concluded.events, &concluded.history);
+                record.liveness_only = speed::is_liveness_only(&problems);
+            }
+            if concluded.summary.exit == 0 {
+                coverage.weak = weaknesses(&coverage, &expected, &concluded);
+                name_unrecognized_error(&mut coverage.weak, &concluded.summary);
+                coverage.hint = few_episodes_hint(&coverage, &expected, &concluded);
+                coverage.suggested_speed = speed_hint(&coverage, &expected, &concluded);
+            }
+            if expected.is_required && !coverage.weak.is_empty() {
+                problems.push(Problem::new(
+                    ProblemKind::Requirement,
+                    "the run is weak, and coverage is required",
+                ));
+                // Without the file, the problems are rebuilt from the findings.
+                let _ = concluded.summary.set_problems(problems);
+            }
+            self.dir.write_coverage(&coverage)
+        });
+        let passed = concluded.summary.exit == 0;
+        let reported = self.dir.write_report(&report::html(&concluded)).and(covered);
+        // Written even if the report failed: a run without a summary counts as interrupted.
+        match self.dir.write_summary(&concluded.summary).and(reported) {
+            Ok(()) if passed => self.dir.drop_data(),
+            Ok(()) => {}
+            Err(error) if passed => return Err(error.into()),
+            // A full disk must not hide a finding.
+            Err(error) => self.screen.say(&error.to_string()),
+        }
+        Ok(concluded.summary)
+    }
+
+    /// Returns the node that joins during the run, if the system admits one.
+    pub fn spare(&self) -> Option<NodeId> {
+        self.plan.settings.spare().filter(|_| self.system.capabilities().admits_spares)
+    }
+
+    /// Fails once an external client or a Maelstrom node has broken the protocol.
+    pub fn check_clients(&self) -> anyhow::Result<()> {
+        self.system.check_protocol()
+    }
+
+    pub fn now_ns(&self) -> u64 {
+        nanos(self.origin.elapsed())
+    }
+
+    pub fn phase(&self, phase: &str) -> anyhow::Result<()> {
+        Ok(self.events.write(&Event::Phase { at_ns: self.now_ns(), phase: phase.to_owned() })?)
+    }
+
+    /// Records and prints a reason why the run fails, unless it is already known.
+    pub fn report(&self, problem: Problem) {
+        let mut problems = self.problems.locked();
+        if !problems.contains(&problem) {
+            self.screen.say(&named_problem(&self.names, &problem).text);
+            problems.push(problem);
+        }
+    }
+
+    /// Records something that is wrong, but no reason for the run to fail.
+    pub(super) fn warn(&self, warning: Warning) {
+        if let Err(error) = self.dir.add_warning(warning) {
+            self.screen.say(&error.to_string());
+        }
+    }
+
+    /// Records that the cluster does not work as it should. After an error of the harness, a fault may still be active
+    /// or a node may be down, so the cluster is not to blame.
+    pub fn report_unavailable(&self, description: impl Into<String>) {
+        let kind =
+            if self.has_problem(Cause::SetUp) { ProblemKind::SetUp } else { ProblemKind::NotRecovered };
+        self.report(Problem::new(kind, description));
+    }
+
+    /// Records that the workload has run to its end, final reads included.
+    pub fn complete_workload(&self) {
+        self.is_workload_complete.store(true, Ordering::Relaxed);
+    }
+
+    /// Records an error of the harness itself.
+    pub fn report_error(&self, result: anyhow::Result<()>) {
+        if let Err(error) = result.context("set-up failed") {
+            self.report(Problem::new(ProblemKind::SetUp, explain(&error)));
+        }
+    }
+
+    /// Records crashes that are not yet known, and returns whether there were any. Each is an event, but crashes that
+    /// differ only in nodes and numbers are one problem.
+    pub fn report_crashes(&self, cluster: &Cluster) -> bool {
+        let mut reported = self.reported_crashes.locked();
+        let new = || {
+            let mut crashes = cluster.crashes();
+            crashes.retain(|crash| reported.iter().all(|old| (old.node, old.at) != (crash.node, crash.at)));
+            // `systemctl stop` signals every process. A node that then exits cleanly has not crashed.
+            crashes.retain(|crash| !(crash.is_clean && self.interrupt.is_requested()));
+            crashes.sort_by_key(|crash| crash.at);
+            crashes
+        };
+        // The exit that follows a log line needs this time too.
+        if new().iter().any(|crash| crash.is_clean || crash.last_lines.is_empty()) {
+            self.stop.wait(SIGNAL_DELAY_MAX);
+        }
+        let crashes = new();
+        let has_crashes = !crashes.is_empty();
+        for mut crash in crashes {
+            if crash.log.is_none() {
+                crash.set_output(&cluster.output(crash.node));
+            }
+            let at_ns = self.now_ns().saturating_sub(nanos(crash.at.elapsed()));
+            if !reported.iter().any(|old| crash.repeats(old)) {
+                self.report(Problem { at_ns: Some(at_ns), ..crash.problem() });
+            }
+            reported.push(crash.clone());
+            if !crash.is_corruption() {
+                let Crash { node, cause, last_lines, .. } = crash;
+                let event = Event::Crashed { at_ns, node, how: cause, stderr_tail: last_lines };
+                self.report_error(self.events.write(&event).map_err(Into::into));
+            }
+        }
+        if has_crashes {
+            // A fatal signal is the most serious failure of a cluster.
+            let fatal = reported.iter().filter(|crash| crash.signal.is_some());
+            let fatal = Vec::from_iter(fatal.map(|crash| crash.problem().text));
+            self.problems.locked().sort_by_key(|problem| !fatal.contains(&problem.text));
+        }
+        has_crashes
+    }
+
+    pub fn has_problem(&self, cause: Cause) -> bool {
+        self.problems.locked().iter().any(|problem| problem.cause == cause)
+    }
+
+    /// Returns the signature of the first problem with this cause.
+    pub fn first_signature(&self, cause: Cause) -> Option<String> {
+        let problems = self.problems.locked();
+        let problem = problems.iter().find(|problem| problem.cause == cause)?;
+        Some(problem.signature.clone())
+    }
+
+    pub fn has_problems(&self) -> bool {
+        !self.problems.locked().is_empty()
+    }
+}

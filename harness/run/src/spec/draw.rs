@@ -1,0 +1,313 @@
+//! Draws the conditions of a whole run, as in swarm testing (Groce et al., 2012).
+//!
+//! Many bugs need conditions that an average run never has: a log that grows slowly, a very large write, or nodes that
+//! never restart. So a run with `--vary all` leaves some things out and exaggerates others. A flag fixes its condition,
+//! whereas a system's default is only the centre of the draw. Each result is an ordinary setting, which the schedule stores.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use ordeal_base::rng::{Stream, derive, generator};
+use ordeal_plan::FaultKind::{
+    Damage, Disk, Kill, KillMover, Members, Packets, Partition, Pause, Power, Transfer,
+};
+use ordeal_plan::{
+    ActionInterval, FaultKind, KindSet, Mix, Options, RATE_MAX, SIZE_KB_MAX, Variation, WorkloadName,
+};
+use ordeal_system::{Capabilities, Feature};
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use rand_pcg::Pcg64Mcg;
+
+use super::TestSpec;
+
+/// The factors on the usual rate, and their probabilities. The other runs keep that rate.
+const LOW_RATE: Range<f64> = 1.0 / 30.0..0.5;
+const LOW_RATE_PROBABILITY: f64 = 0.5;
+const HIGH_RATE: Range<f64> = 2.0..10.0;
+const HIGH_RATE_PROBABILITY: f64 = 0.15;
+/// With fewer operations a second, the clients no longer show when the cluster serves.
+const RATE_MIN: u32 = 20;
+/// The probability of each exaggeration of the mix.
+const EXAGGERATED: f64 = 0.25;
+/// The most that large values add up to. The simulated disks are in memory.
+const LARGE_KB_PER_SECOND: u64 = 2_000;
+/// The mean size of a large value if the mix has no size.
+const MEAN_SIZE_KB: usize = 50;
+/// The most operations a second on keys that are written once. Each key is read from every node at the end.
+const WRITE_ONCE_PER_SECOND: u64 = 60;
+const BURST_PERIOD_MS: Range<f64> = 200.0..2_000.0;
+const ACTION_INTERVAL_MS: Range<f64> = 200.0..5_000.0;
+const ACTION_OFF_PROBABILITY: f64 = 0.25;
+/// The shares of the runs with all kinds, with a few that include disk faults, and without crashes. The other runs have
+/// crashes on sound disks.
+const ALL_KINDS_SHARE: f64 = 0.2;
+const DISK_SHARE: f64 = 0.3;
+const NO_CRASHES_SHARE: f64 = 0.25;
+const SURVIVABLE_PROBABILITY: f64 = 0.7;
+const PACKETS_PROBABILITY: f64 = 0.75;
+/// The most kinds that a run draws, unless it gets all.
+const KINDS_MAX: usize = 4;
+/// The kinds that take a node away. Every run has one of them.
+const MAIN_KINDS: [FaultKind; 4] = [Kill, Power, Partition, Pause];
+const CRASHES: [FaultKind; 5] = [Kill, Power, Disk, Damage, KillMover];
+
+/// Returns the generator for one variation. Each has its own, so that fixing one condition changes no other.
+pub(super) fn generator_of(options: &Options, variation: Variation) -> Option<Pcg64Mcg> {
+    let seed = derive(options.settings().seed, Stream::Swarm);
+    options.varies(variation).then(|| generator(seed, Stream::Lane(variation as u32)))
+}
+
+/// A condition that takes turns over consecutive seeds. A short night has few runs, and independent draws could all fall
+/// on one side.
+#[derive(Clone, Copy)]
+pub(super) enum Rotation {
+    ClusterSize,
+    FaultKinds,
+}
+
+impl Rotation {
+    /// Maps a seed to a number from 0 to 1, such that any few consecutive seeds spread evenly.
+    pub(super) fn position(self, seed: u64) -> f64 {
+        // The fractions of unrelated irrational numbers, so that the conditions meet in every combination.
+        let step: u64 = match self {
+            Rotation::ClusterSize => 0x9E37_79B9_7F4A_7C15, // The golden ratio.
+            Rotation::FaultKinds => 0xBB67_AE85_84CA_A73B,  // The square root of 3.
+        };
+        seed.wrapping_mul(step) as f64 / u64::MAX as f64
+    }
+}
+
+/// Draws the rate. Commands and jobs queue up beyond the usual one, so they get no more.
+pub(super) fn rate(usual: u32, may_rise: bool, rng: &mut Pcg64Mcg) -> u32 {
+    let choice: f64 = rng.random();
+    let factors = if choice < LOW_RATE_PROBABILITY {
+        LOW_RATE
+    } else if choice < LOW_RATE_PROBABILITY + HIGH_RATE_PROBABILITY && may_rise {
+        HIGH_RATE
+    } else {
+        return usual;
+    };
+    let rates = factors.start * f64::from(usual)..factors.end * f64::from(usual);
+    log_uniform(rates, rng).clamp(RATE_MIN.min(usual), RATE_MAX)
+}
+
+/// Draws the parts of the mix that apply to the workload and the system.
+pub(super) fn mix(options: &Options, system: &Capabilities, rng: &mut Pcg64Mcg) -> Mix {
+    let settings = options.settings();
+    let rate = u64::from(settings.rate.max(1));
+    let moderate = Mix::of_seed(settings.seed);
+    let has = |feature| system.features.contains(&feature);
+    let mut mix =
+        Mix { has_slow_watcher: moderate.has_slow_watcher && has(Feature::Watch), ..Mix::default() };
+    if system.runs_commands {
+        return mix;
+    }
+
+    // 1. Any workload can come in bursts.
+    if rng.random_bool(EXAGGERATED) {
+        mix.burst_period_ms = Some(log_uniform(BURST_PERIOD_MS, rng).into());
+    }
+    if options.settings().workload != WorkloadName::MIXED {
+        return mix;
+    }
+
+    // 2. Each kind of operation is missing, usual or dominant.
+    mix.keys = moderate.keys;
+    if rng.random_bool(EXAGGERATED) {
+        mix.write_percent = 80;
+    }
+    if has(Feature::Delete) {
+        mix.delete_percent = moderate.delete_percent;
+    }
+    if has(Feature::WriteOnce) {
+        let wanted = if rng.random_bool(EXAGGERATED) { 60 } else { moderate.write_once_percent };
+        mix.write_once_percent = wanted.min((100 * WRITE_ONCE_PER_SECOND).div_ceil(rate));
+    }
+    if has(Feature::LargeValues) {
+        let mut wanted = moderate.large_percent;
+        if rng.random_bool(EXAGGERATED) {
+            wanted = 50;
+            mix.size_kb = [SIZE_KB_MAX / 50, SIZE_KB_MAX / 4, SIZE_KB_MAX].choose(rng).copied();
+        }
+        let size_kb = mix.size_kb.unwrap_or(MEAN_SIZE_KB) as u64;
+        mix.large_percent = wanted.min(100 * LARGE_KB_PER_SECOND / (rate * size_kb));
+        if mix.large_percent == 0 {
+            mix.size_kb = None;
+        }
+    }
+    mix
+}
+
+/// Switches each action off, or gives it an interval of its own.
+pub(super) fn action_intervals(system: &Capabilities, rng: &mut Pcg64Mcg) -> Vec<ActionInterval> {
+    let mut intervals = Vec::new();
+    for name in &system.actions {
+        let ms =
+            if rng.random_bool(ACTION_OFF_PROBABILITY) { 0 } else { log_uniform(ACTION_INTERVAL_MS, rng) };
+        intervals.push(ActionInterval { name: name.clone(), interval: Duration::from_millis(ms.into()) });
+    }
+    intervals
+}
+
+/// Narrows the available kinds to a few families, and to those that are `required`.
+pub(super) fn fault_kinds(
+    available: KindSet,
+    required: &[FaultKind],
+    seed: u64,
+    rng: &mut Pcg64Mcg,
+) -> KindSet {
+    // 1. Some scripts need many kinds at once.
+    let position = Rotation::FaultKinds.position(seed);
+    if position < ALL_KINDS_SHARE {
+        return available;
+    }
+
+    // 2. Only disk faults run a node's error handling, but they hide other bugs by ending its process. Any restart clears
+    // the state in memory, in which many bugs build up. A single node has little else to offer.
+    let mut families = available.families();
+    let has_disk_faults = position < ALL_KINDS_SHARE + DISK_SHARE && families.contains(&Disk);
+    if position >= 1.0 - NO_CRASHES_SHARE && families.contains(&Partition) {
+        families.retain(|family| !CRASHES.contains(family));
+    } else {
+        families.retain(|family| *family != Disk);
+    }
+
+    // 3. Take one main kind: a crash, if the run may have one.
+    let weight = |family: &FaultKind| match family {
+        Kill | Partition => 6,
+        Power | Pause => 4,
+        Packets | Members | Transfer => 2,
+        _ => 1,
+    };
+    let mut main = families.clone();
+    main.retain(|family| MAIN_KINDS.contains(family));
+    if main.iter().any(|family| CRASHES.contains(family)) {
+        main.retain(|family| CRASHES.contains(family));
+    }
+    let Ok(&first) = main.choose_weighted(rng, weight) else { return available };
+    let mut chosen = [required, &[first]].concat();
+    if has_disk_faults {
+        chosen.push(Disk);
+    }
+
+    // 4. Mostly add one that a node survives. It then catches up by other code, and no start takes the run's time.
+    let mut survivable = families.clone();
+    survivable.retain(|family| [Partition, Pause].contains(family));
+    if CRASHES.contains(&first)
+        && families.contains(&Partition)
+        && rng.random_bool(SURVIVABLE_PROBABILITY)
+        && let Ok(&family) = survivable.choose_weighted(rng, weight)
+    {
+        chosen.push(family);
+    }
+
+    // 5. Mostly add packet faults too. With their resets, a walk takes nodes away without waiting for a timeout.
+    if families.contains(&Partition) && families.contains(&Packets) && rng.random_bool(PACKETS_PROBABILITY) {
+        chosen.push(Packets);
+    }
+
+    // 6. Add a few others, and the kinds that a migration needs.
+    let others_min = if has_disk_faults { 0 } else { 1 };
+    let others_max = KINDS_MAX - (chosen.len() - required.len());
+    for _ in 0..rng.random_range(others_min..=others_max) {
+        families.retain(|family| !chosen.contains(family));
+        if let Ok(&family) = families.choose_weighted(rng, weight) {
+            chosen.push(family);
+        }
+    }
+    chosen.extend(families.iter().filter(|family| family.is_of_groups()));
+    available.filter(|kind| chosen.contains(&kind.family()) || kind.is_background())
+}
+
+/// Draws a number with a uniform order of magnitude.
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+fn log_uniform(range: Range<f64>, rng: &mut Pcg64Mcg) -> u32 {
+    (range.start * (range.end / range.start).powf(rng.random())).round() as u32
+}
+
+impl TestSpec {
+    /// Describes the conditions in one line, if they were drawn or the run has a mix.
+    pub fn describe_conditions(&self, faults: &str) -> Option<String> {
+        let TestSpec { settings, options, .. } = self;
+        if options.mix.is_none() && !Variation::OF_RUNS.iter().any(|variation| options.varies(*variation)) {
+            return None;
+        }
+        let nodes = ordeal_history::display::counted(settings.nodes as usize, "node");
+        let mut parts = vec![
+            nodes,
+            faults.to_owned(),
+            format!("{} at {}/s", settings.workload.to_string(), settings.rate),
+        ];
+        if settings.groups > 1 {
+            parts[0] += &format!(", {} groups", settings.groups);
+        }
+        if options.mix(settings) != Mix::default() {
+            parts.push(options.mix(settings).to_string());
+        }
+        for ActionInterval { name, interval } in &options.action {
+            if !interval.is_zero() {
+                parts.push(format!("{name} every {interval:.1?}"));
+            }
+        }
+        Some(parts.join("; "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_span_two_orders_of_magnitude_and_rise_only_if_they_may() {
+        let rates = |may_rise| {
+            Vec::from_iter((0..200).map(|seed| rate(900, may_rise, &mut generator(seed, Stream::Swarm))))
+        };
+        let all = rates(true);
+        assert!(all.iter().all(|rate| (30..=9_000).contains(rate)));
+        assert!(
+            all.iter().any(|rate| *rate < 50) && all.iter().any(|rate| *rate > 5_000) && all.contains(&900)
+        );
+        assert_eq!(rates(false).iter().max(), Some(&900));
+    }
+
+    #[test]
+    fn any_three_consecutive_seeds_fall_on_both_sides_of_a_half() {
+        for rotation in [Rotation::ClusterSize, Rotation::FaultKinds] {
+            for first in 0..1_000 {
+                let low = (first..first + 3).filter(|seed| rotation.position(*seed) < 0.5).count();
+                assert!(low == 1 || low == 2, "from seed {first}");
+            }
+        }
+    }
+
+    #[test]
+    fn any_three_consecutive_runs_have_one_with_disk_faults_and_one_without() {
+        let has_disk_faults = |seed: &u64| {
+            let kinds = fault_kinds(KindSet::all(), &[], *seed, &mut generator(*seed, Stream::Swarm));
+            kinds.families().contains(&Disk)
+        };
+        for first in 0..300 {
+            let runs = (first..first + 3).filter(has_disk_faults).count();
+            assert!(runs == 1 || runs == 2, "from seed {first}");
+        }
+    }
+
+    #[test]
+    fn most_runs_have_few_kinds_and_some_have_no_crashes() {
+        let available = KindSet::all().filter(|kind| !kind.family().is_of_groups());
+        let mut few = 0;
+        let mut without_crashes = 0;
+        for seed in 0..300 {
+            let mut rng = generator(seed, Stream::Swarm);
+            let families = fault_kinds(available, &[FaultKind::Clocks], seed, &mut rng).families();
+            assert!(
+                families.contains(&FaultKind::Clocks)
+                    && families.iter().any(|kind| MAIN_KINDS.contains(kind))
+            );
+            few += u32::from(families.len() <= 5);
+            without_crashes += u32::from(families.iter().all(|kind| !CRASHES.contains(kind)));
+        }
+        assert!(few > 180 && (50..100).contains(&without_crashes), "{few} and {without_crashes}");
+    }
+}

@@ -1,0 +1,286 @@
+//! How clients classify replies, lost replies and broken client processes.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener};
+use std::process::Command;
+use std::sync::Arc;
+
+use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
+
+use super::process::{ProcessClient, Shared};
+use super::*;
+
+fn single(client: impl NodeClient + 'static, timeout: Duration) -> Calls {
+    let adapter = Adapter { client: Box::new(client), hosts: Hosts::new() };
+    Calls { client: RoundRobin::new(vec![(NodeId(1), Box::new(adapter))], NodeId(1)), timeout }
+}
+
+fn shell(script: &str) -> (Calls, Arc<Shared>) {
+    let (mut command, shared) = (Command::new("sh"), Arc::default());
+    command.args(["-c", script]);
+    (single(ProcessClient::new(command, Arc::clone(&shared), Vec::new()), Duration::ZERO), shared)
+}
+
+fn write(client: &mut Calls, key: &str) -> &'static str {
+    match client.call(key, &Call::Write("v".into())).0 {
+        Outcome::Ok(..) => "ok",
+        Outcome::Failed(_) => "fail",
+        Outcome::Unknown(_) => "unknown",
+    }
+}
+
+pub(super) fn soon() -> Instant {
+    Instant::now() + Duration::from_secs(30)
+}
+
+/// Runs a client against a server that sends `replies` and closes. Also returns what the server received.
+fn against<T>(replies: &[u8], client: impl FnOnce(Connection) -> T) -> (T, Vec<u8>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    std::thread::scope(|scope| {
+        let server = scope.spawn(|| {
+            let (mut stream, mut received) = (listener.accept().unwrap().0, Vec::new());
+            stream.write_all(replies).unwrap();
+            let _reset = stream.shutdown(Shutdown::Write).and_then(|()| stream.read_to_end(&mut received));
+            received
+        });
+        (client(Connection::to(listener.local_addr().unwrap())), server.join().unwrap())
+    })
+}
+
+/// Cuts the server's replies at every byte. Without the last one, the outcome must be unknown.
+pub(super) fn assert_needs_whole_reply<T: PartialEq + std::fmt::Debug>(
+    replies: &[u8],
+    expected: &T,
+    client: impl Fn(Connection) -> anyhow::Result<T>,
+) {
+    assert_eq!(&against(replies, &client).0.unwrap(), expected);
+    for length in 0..replies.len() {
+        let error =
+            against(&replies[..length], &client).0.expect_err(&replies[..length].escape_ascii().to_string());
+        assert!(length + 1 < replies.len() || !error.is::<Rejected>(), "{error}");
+    }
+}
+
+/// A new session, and the data `123` at `zxid`.
+fn zookeeper_replies(zxid: i64) -> Vec<u8> {
+    let data = [&[0, 0, 0, 1][..], &zxid.to_be_bytes(), &[0; 4], b"\0\0\0\x03123", &[0; 68]].concat();
+    [&[0, 0, 0, 37][..], &[0; 37], &u32::try_from(data.len()).unwrap().to_be_bytes(), &data].concat()
+}
+
+#[test]
+fn a_truncated_reply_is_never_an_answer() {
+    fn check<C: NodeClient>(replies: &[u8], client: fn(Connection) -> C) {
+        let read = |connection| client(connection).call("k", &Call::Read, soon());
+        assert_needs_whole_reply(replies, &Answer::Value(Some("123".into())), read);
+    }
+    let body = r#"{"header":{},"kvs":[{"value":"MTIz"}]}"#;
+    for rest in [
+        format!("Content-Length: {}\r\n\r\n{body}", body.len()),
+        format!("Transfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len()),
+        format!("\r\n{body}"),
+    ] {
+        check(format!("HTTP/1.1 200 OK\r\n{rest}").as_bytes(), |connection| {
+            etcd::Etcd::new(connection, false)
+        });
+    }
+    check(b"*1\r\n$6\r\nmaster\r\n$3\r\n123\r\n", |connection| redis::Redis::new(connection, None));
+    check(b"{\"id\":1,\"type\":\"ok\",\"value\":\"123\"}\n", |connection| {
+        json::JsonLines::new(connection, None)
+    });
+    check(&zookeeper_replies(1), |connection| zookeeper::ZooKeeper::new(connection, false, Arc::default()));
+    let (ready, row) = (&b"Z\0\0\0\x05I"[..], b"D\0\0\0\x0d\0\x01\0\0\0\x03123");
+    check(&[ready, ready, row, ready, ready].concat(), |connection| postgres::Postgres {
+        connection,
+        isolation: "serializable".to_owned(),
+    });
+    assert_eq!(write(&mut shell(r#"read line; printf '{"id":1,"type":"ok"}'"#).0, "k"), "unknown");
+}
+
+fn of_workload(workload: &str, op: Op) -> Op {
+    let mut op = op.on("k");
+    op.origin = Some((workload.into(), None));
+    op
+}
+
+/// The server accepts one connection, so all events come from one stream.
+#[test]
+fn an_etcd_watch_stays_open_and_passes_on_what_it_gets() {
+    use serde_json::json;
+
+    let put = |revision: &str| json!({"events": [{"kv": {"mod_revision": revision, "value": "MQ=="}}]});
+    let progress = |revision: &str| json!({"header": {"revision": revision}});
+    let delete = json!({"events": [{"type": "DELETE", "kv": {"mod_revision": "7"}}]});
+    let compacted = json!({"canceled": true, "compact_revision": "20"});
+    let mut replies = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned();
+    for result in [json!({"created": true}), put("6"), delete, progress("9"), put("6"), compacted] {
+        let line = format!("{}\n", json!({"result": result}));
+        for chunk in <[&str; 2]>::from(line.split_at(5)) {
+            replies.extend([format!("{:x}\r\n", chunk.len()).as_str(), chunk, "\r\n"]);
+        }
+    }
+    let (results, received) = against(replies.as_bytes(), |connection| {
+        let mut client = etcd::Etcd::new(connection, false);
+        [5, 9].map(|after| client.invoke(&of_workload("watch", Op::new("watch", after)), soon()).unwrap())
+    });
+    assert_eq!(results[0], json!({"events": [[6, 1], [7, null]], "progress": 9}));
+    assert_eq!(results[1], json!({"events": [[6, 1]], "compacted": 19}));
+    assert!(String::from_utf8(received).unwrap().contains(r#""start_revision":6"#));
+}
+
+#[test]
+fn an_etcd_listing_begins_again_after_a_compaction() {
+    let replies = [
+        (200, r#"{"header":{"revision":"5"},"kvs":[{"key":"ay8x"}],"more":true}"#),
+        (400, r#"{"code":11}"#),
+        (200, r#"{"header":{"revision":"9"},"kvs":[{"key":"ay8y"}]}"#),
+    ];
+    let replies = replies
+        .map(|(status, body)| format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len()));
+    let list = of_workload("listing", Op::new("list", 1));
+    let (names, _) =
+        against(replies.concat().as_bytes(), |it| etcd::Etcd::new(it, false).invoke(&list, soon()));
+    assert_eq!(names.unwrap(), serde_json::json!([2]));
+}
+
+#[test]
+fn zookeeper_tells_each_server_the_highest_zxid_that_it_has_seen() {
+    let seen = LastSeen::default();
+    let sent = [7, -1, 9].map(|zxid| {
+        let client = |connection| zookeeper::ZooKeeper::new(connection, false, Arc::clone(&seen));
+        let (_, received) =
+            against(&zookeeper_replies(zxid), |it| client(it).call("k", &Call::Read, soon()).unwrap());
+        i64::from_be_bytes(received[8..16].try_into().unwrap())
+    });
+    assert_eq!(sent, [0, 7, 7]);
+}
+
+/// A deposed leader goes on answering the sessions that it has.
+#[test]
+fn zookeeper_leaves_a_session_once_it_has_seen_a_later_zxid_elsewhere() {
+    use std::sync::atomic::Ordering::Relaxed;
+
+    let (listener, seen) = (TcpListener::bind("127.0.0.1:0").unwrap(), LastSeen::default());
+    let connection = Connection::to(listener.local_addr().unwrap());
+    let mut client = zookeeper::ZooKeeper::new(connection, false, Arc::clone(&seen));
+    let receive = |stream: &mut std::net::TcpStream| {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length).ok()?;
+        let mut request = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut request).ok().map(|()| request)
+    };
+    std::thread::scope(|scope| {
+        let server = scope.spawn(|| {
+            let (mut stream, replies) = (listener.accept().unwrap().0, zookeeper_replies(7));
+            let (mut reply, data) = replies.split_at(4 + 37);
+            while receive(&mut stream).is_some() {
+                stream.write_all(std::mem::replace(&mut reply, data)).unwrap();
+            }
+            receive(&mut listener.accept().unwrap().0).unwrap()
+        });
+        assert!((0..2).all(|_| client.call("k", &Call::Read, soon()).is_ok()));
+        seen.store(9, Relaxed);
+        let result = client.call("k", &Call::Read, soon());
+        drop(client);
+        if result.is_ok() {
+            // Ends the server's wait for a second session.
+            drop(std::net::TcpStream::connect(listener.local_addr().unwrap()));
+        }
+        assert!(result.unwrap_err().is::<Rejected>());
+        assert_eq!(server.join().unwrap()[4..12], 9_i64.to_be_bytes());
+    });
+}
+
+#[test]
+fn the_redis_preset_knows_the_crash_banner_of_valkey() {
+    use crate::{ExternalSystem, System};
+    let redis = ExternalSystem::load("redis", &[]).unwrap();
+    for name in ["REDIS", "VALKEY"] {
+        assert!(
+            redis.is_crash_line(&format!("=== {name} BUG REPORT START: Cut & paste starting from here ==="))
+        );
+    }
+}
+
+#[test]
+fn a_write_fails_only_if_it_was_definitely_rejected_and_is_never_resent() {
+    for (response, expected) in [
+        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nd\r\n{\"header\":{}}\r\n0\r\n\r\n", "ok"),
+        ("HTTP/1.1 400 Bad Request\r\n\r\n{\"code\":3}", "fail"),
+        ("HTTP/1.1 503 Unavailable\r\n\r\n{\"code\":14}", "unknown"),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n{", "unknown"),
+        ("", "unknown"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let connection = Connection::to(listener.local_addr().unwrap());
+        let mut client = single(etcd::Etcd::new(connection, false), Duration::from_secs(30));
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let (mut stream, _) = listener.accept().unwrap();
+                assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
+                stream.write_all(response.as_bytes()).unwrap();
+            });
+            assert_eq!(write(&mut client, "k"), expected, "{response}");
+        });
+        listener.set_nonblocking(true).unwrap();
+        assert!(listener.accept().is_err(), "resent after {response}");
+    }
+}
+
+#[test]
+fn a_json_server_gets_the_workloads_that_are_not_emulated() {
+    let emulation: crate::op::Emulation = |_, _| Ok("emulated".into());
+    for (emulated, workload, expected) in
+        [(None, "bank", "native"), (None, "set", "emulated"), (Some(Vec::new()), "set", "native")]
+    {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = json::JsonLines::new(Connection::to(listener.local_addr().unwrap()), emulated);
+        let mut op = Op::new("read", ());
+        op.origin = Some((workload.into(), Some(emulation)));
+        let server = (expected == "native").then(|| {
+            std::thread::spawn(move || {
+                let (mut stream, _) = listener.accept().unwrap();
+                assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
+                stream.write_all(b"{\"id\": 1, \"type\": \"ok\", \"value\": \"native\"}\n").unwrap();
+            })
+        });
+        assert_eq!(client.invoke(&op, Instant::now() + Duration::from_secs(30)).unwrap(), expected);
+        server.into_iter().for_each(|server| server.join().unwrap());
+    }
+}
+
+#[test]
+fn a_process_that_exits_or_hangs_is_restarted() {
+    let (mut client, shared) = shell(
+        r#"while read -r line; do case $line in
+           *crash*) exit 1;; *hang*) read -r line;; *) echo "{\"type\":\"ok\",${line#?}";; esac; done"#,
+    );
+    let outcomes = ["k", "crash", "k", "hang", "k"].map(|key| write(&mut client, key));
+    assert_eq!(outcomes, ["ok", "unknown", "ok", "unknown", "ok"]);
+    assert_eq!(shared.error.get(), None);
+}
+
+#[test]
+fn a_malformed_reply_is_an_error_and_never_an_observation() {
+    for reply in [
+        "[]",
+        r#"{"id":2,"type":"ok","value":null}"#,
+        r#"{"id":1,"type":"okay","value":null}"#,
+        r#"{"id":1,"type":"ok"}"#,
+        r#"{"id":1,"type":"ok","value":5}"#,
+    ] {
+        let (mut client, shared) = shell(&format!("read line; echo '{reply}'"));
+        assert!(matches!(client.call("k", &Call::Read).0, Outcome::Unknown(_)), "{reply}");
+        assert!(shared.error.get().is_some_and(|error| error.contains(reply)), "{reply}");
+    }
+}
+
+#[test]
+fn transactions_use_lists_of_integers() {
+    let (mut client, _) =
+        shell(r#"read line; echo '{"id":1,"type":"ok","value":[["append","{t}x",3],["r","{t}x",[1,3]]]}'"#);
+    let then = vec![TxnOp::Append("x".into(), "3 ".into()), TxnOp::Get("x".into())];
+    let call = Call::Txn(Box::new(Txn { compares: Vec::new(), then, or_else: Vec::new() }));
+    let op_results = vec![OpResult::Created(None), OpResult::Value(Some(("1 3 ".into(), None)))];
+    let answer = Answer::Txn(Box::new(TxnRet { succeeded: true, results: op_results }));
+    assert_eq!(client.call("{t}", &call).0, Outcome::Ok(answer, Claim::default()));
+}

@@ -1,0 +1,97 @@
+//! Finds the mistakes in a system file's templates before anything starts.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use ordeal_base::node_id::NodeId;
+use ordeal_lab::machine::Entry;
+
+use super::{ExternalSystem, PROBE_TIMEOUT, admin, expansion, hosts_of};
+use crate::Place;
+
+/// The size of the imaginary cluster on which templates are checked: the largest, so that any index is valid.
+const SAMPLE_NODES: u32 = 15;
+
+impl ExternalSystem {
+    /// Renders every template for a sample cluster, starts nothing, and returns the errors.
+    pub(super) fn dry_run(&self) -> Vec<anyhow::Error> {
+        expansion::as_one_file(|| self.render_all())
+    }
+
+    fn render_all(&self) -> Vec<anyhow::Error> {
+        let file = &self.file;
+        let mut errors = Vec::new();
+        // Templates often treat the first node specially.
+        let nodes = self.layout.nodes.keys().copied().take(self.layout.size().map_or(2, |_| usize::MAX));
+        for node in nodes {
+            let place = Place { joins: node != NodeId(1), ..sample_place(node) };
+            self.dry_run_node(&place, &mut |key, error| {
+                errors.extend(error.map(|error| self.layout.table(node).in_context(error.context(key))));
+            });
+        }
+        let mut note = |key: &'static str, error: Option<anyhow::Error>| {
+            errors.extend(error.map(|error| error.context(key)));
+        };
+        file.workload.keys().for_each(|name| note("[workload]", self.own_workload(name).err()));
+        note(
+            "version",
+            file.version.as_ref().and_then(|it| self.scope().command(it, &BTreeMap::new()).err()),
+        );
+        note("[commands]", self.host_commands().err());
+        let hosts = hosts_of(&sample_place(NodeId(1))).expect("valid addresses");
+        for value in file.commands.iter().flat_map(|it| it.env.values()) {
+            note("[commands]", self.scope_at(NodeId(1), &hosts).render(&value.0).err());
+        }
+        note("[jobs]", self.job_settings().err());
+        note("`snapshot_lag`", self.snapshot_lag().err());
+        note("[states]", self.states().err());
+        note("`durable_copies`", self.durable_copies().err());
+        note("[defaults]", self.defaults().err());
+        errors
+    }
+
+    fn dry_run_node(&self, place: &Place, note: &mut dyn FnMut(&'static str, Option<anyhow::Error>)) {
+        let (node, file, hosts) =
+            (place.node, self.file_of(place.node), hosts_of(place).expect("valid addresses"));
+        let scope = self.node_scope(place).expect("valid addresses");
+        let starting = scope.clone().with("bootstrap", node == NodeId(1));
+        for (table, programs, scope) in
+            [("[[process]]", &file.process, &starting), ("[[init]]", &file.init, &scope)]
+        {
+            programs.iter().for_each(|it| note(table, self.process(place, scope, it, Entry::Main).err()));
+        }
+        let is_of_first_role = self.group_of(node) == 1 && !self.layout.table(node).is_job;
+        if is_of_first_role {
+            for error in self.dry_run_setup(scope) {
+                note("[[setup]]", Some(error));
+            }
+        }
+        note("`stop_signal`", self.stop_signals(place).err());
+        note("[files]", self.render_files(place).err());
+        note("`log_files`", self.log_paths(place).err());
+        if let Some(probe) = &file.ready {
+            note("[ready]", probe.dry_run(&self.scope_before_setup(node, &hosts)).err());
+        }
+        let scope = self.scope_at(node, &hosts);
+        note("[[after_start]]", admin::dry_run(&file.after_start, scope.clone()).err());
+        let probes =
+            [("[leader]", &file.leader), ("[applied]", &file.applied), ("[snapshots]", &file.snapshots)];
+        for (table, probe) in probes {
+            note(table, probe.as_ref().and_then(|probe| probe.dry_run(&scope).err()));
+        }
+        if is_of_first_role {
+            file.actions.values().for_each(|steps| note("[actions]", steps.dry_run(&scope).err()));
+            note("[admin]", file.admin.dry_run(&self.scope_about(NodeId(1), &hosts, node)).err());
+        }
+        if file.has_client() && self.layout.table(node).serves() {
+            note("[client]", self.node_client(node, &hosts, PROBE_TIMEOUT, &Default::default()).err());
+        }
+    }
+}
+
+/// A node of an imaginary cluster, for checking templates.
+pub(super) fn sample_place(node: NodeId) -> Place {
+    let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).to_string();
+    let members = (1..=SAMPLE_NODES).map(|id| (NodeId(id), listen.clone())).collect();
+    Place { node, dir: "/data".into(), listen, members, joins: false, dial: BTreeMap::new() }
+}

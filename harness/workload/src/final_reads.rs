@@ -1,0 +1,148 @@
+//! The reads after healing.
+//!
+//! Every node that serves reads is asked for every object, because a replica that has diverged shows only to
+//! those who read it. A replica may also just be catching up, so a read is repeated while the nodes disagree.
+//! The retries and the checker both compare each node's last answer, even if it came by a redirection.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use ordeal_base::node_id::NodeId;
+use ordeal_base::threads::{Lock, concurrently};
+use ordeal_system::op::{Completion, Op, Value};
+
+use super::Stopped;
+use super::workers::Worker;
+
+/// The pause after a failed read. An election takes a few such pauses.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A node that answers no read for this long serves none, like the standby of many systems.
+const NODE_SILENCE_MAX: Duration = Duration::from_secs(3);
+/// The same for the cluster as a whole.
+const CLUSTER_SILENCE_MAX: Duration = Duration::from_secs(30);
+/// How long replicas may take to converge, and the pause between two rounds.
+const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(10);
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// How long the reads of [`super::Generator::final_op`] are started.
+const DEPENDENT_TIME_MAX: Duration = Duration::from_secs(10);
+/// A node gets one reader for so many reads, within the range below. A read through a replicated log can take 100 ms.
+const READS_PER_READER: usize = 50;
+const READERS_PER_NODE_MIN: usize = 3;
+const READERS_PER_NODE_MAX: usize = 9;
+
+type GiveUp<'a> = &'a (dyn Fn() -> bool + Sync);
+/// The answers by the position of their read, in a form that is equal if they agree.
+type Answers = BTreeMap<usize, String>;
+
+/// Reads every key once, sharing the work among the workers and retrying until `should_give_up` returns true. Returns
+/// the number of keys that could not be read.
+///
+/// # Errors
+/// If the history could not be recorded.
+pub fn final_reads(
+    mut workers: Vec<Worker>,
+    should_give_up: &(dyn Fn() -> bool + Sync),
+) -> anyhow::Result<usize> {
+    let Some(first) = workers.first() else { return Ok(0) };
+    let reads = first.part.final_reads()?;
+    workers.retain(Worker::is_roaming);
+    let all = Vec::from_iter(0..reads.len());
+    Ok(reads.len() - read(&mut workers, &reads, &all, Duration::MAX, should_give_up)?.len())
+}
+
+impl Stopped for Vec<Worker> {
+    fn finish(mut self: Box<Self>, give_up: GiveUp<'_>) -> anyhow::Result<usize> {
+        let Some(first) = self.first() else { return Ok(0) };
+        let reads = first.part.final_reads()?;
+        let readers = (reads.len() / READS_PER_READER).clamp(READERS_PER_NODE_MIN, READERS_PER_NODE_MAX);
+        let mut replicas = match reads.is_empty() {
+            true => BTreeMap::new(),
+            false => Worker::readers(&self, readers)?,
+        };
+        self.retain(Worker::is_roaming);
+        for worker in self.iter_mut() {
+            worker.is_final = true;
+        }
+        let (mut pending, mut unread, mut since) = (Vec::from_iter(0..reads.len()), Vec::new(), None);
+        let mut answers: BTreeMap<NodeId, Answers> = BTreeMap::new();
+        while !pending.is_empty() && !give_up() {
+            let round = concurrently(&mut replicas, |(node, workers)| {
+                anyhow::Ok((*node, read(workers, &reads, &pending, NODE_SILENCE_MAX, give_up)?))
+            })?;
+            for (node, latest) in round {
+                answers.entry(node).or_default().extend(latest);
+            }
+            replicas.retain(|node, _| !answers[node].is_empty());
+            let of = |at: usize| answers.values().filter_map(move |answers| answers.get(&at));
+            if since.is_none() {
+                unread.extend(pending.iter().filter(|at| of(**at).next().is_none()));
+            }
+            pending.retain(|&at| of(at).min() != of(at).max());
+            if pending.is_empty() || since.get_or_insert_with(Instant::now).elapsed() >= CONVERGENCE_TIME_MAX
+            {
+                break;
+            }
+            std::thread::sleep(ROUND_PAUSE);
+        }
+        let answered = read(&mut self, &reads, &unread, CLUSTER_SILENCE_MAX, give_up)?;
+        let since = Instant::now();
+        concurrently(self.iter_mut(), |worker| {
+            while let Some((op, pause)) = worker.part.final_op(worker.number)?
+                && since.elapsed() < DEPENDENT_TIME_MAX
+                && !give_up()
+            {
+                std::thread::sleep(pause);
+                if !worker.perform(op)? {
+                    std::thread::sleep(RETRY_PAUSE);
+                }
+            }
+            anyhow::Ok(())
+        })?;
+        Ok(unread.len() - answered.len())
+    }
+}
+
+/// Shares the `pending` reads among workers, until all are answered or none has been for `silence_max`.
+fn read(
+    workers: &mut [Worker],
+    reads: &[Op],
+    pending: &[usize],
+    silence_max: Duration,
+    give_up: GiveUp<'_>,
+) -> anyhow::Result<Answers> {
+    let queue = Mutex::new(VecDeque::from_iter(pending.iter().copied()));
+    let (answers, progress) = (Mutex::new(Answers::new()), Mutex::new(Instant::now()));
+    concurrently(workers.iter_mut(), |worker| {
+        let mut failures = 0;
+        while !give_up() && progress.locked().elapsed() < silence_max {
+            let Some(at) = queue.locked().pop_front() else { break };
+            if let Some(answer) = comparable(&worker.invoke_once(&reads[at])?) {
+                answers.locked().insert(at, answer);
+                (*progress.locked(), failures) = (Instant::now(), 0);
+                continue;
+            }
+            // Retried last, so that an unreadable key does not block the others. A node with only some of the
+            // shards refuses many reads, so the pause grows.
+            queue.locked().push_back(at);
+            failures += 1;
+            std::thread::sleep((RETRY_PAUSE * failures * failures / 16).min(4 * RETRY_PAUSE));
+        }
+        anyhow::Ok(())
+    })?;
+    Ok(std::mem::take(&mut answers.locked()))
+}
+
+/// Ignores versions, and the order of a list, which may be a set.
+fn comparable(completion: &Completion) -> Option<String> {
+    match completion {
+        Completion::Answered(answer, _) => Some(format!("{answer:?}")),
+        Completion::Ok(Value::Array(elements)) => {
+            let mut elements = Vec::from_iter(elements.iter().map(Value::to_string));
+            elements.sort_unstable();
+            Some(elements.join(","))
+        }
+        Completion::Ok(value) => Some(value.to_string()),
+        Completion::Failed(_) | Completion::Unknown(_) => None,
+    }
+}
