@@ -22,7 +22,7 @@ use ordeal_output::interrupt::Interrupt;
 use ordeal_output::progress::Screen;
 use ordeal_plan::{FaultKind, Options, ReadLevel, Settings, WorkloadName, draw};
 use ordeal_report::text;
-use ordeal_results::artifacts::{Event, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
+use ordeal_results::artifacts::{Event, RunResult, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
 use ordeal_results::verdict::{RunFacts, conclude};
 use ordeal_run::spec::{Checks, Environment, TestSpec};
 use ordeal_system::System;
@@ -111,7 +111,7 @@ impl Case {
         spec.is_written = false;
         spec.node_bin = "/proc/self/exe".into();
         spec.checks = self.checks.clone();
-        spec.run(proxy(), &Screen::new())
+        Ok(spec.run(proxy(), &Screen::new())?.summary)
     }
 }
 
@@ -161,7 +161,7 @@ fn proxy() -> Choice {
 /// Checks the artifacts that every run leaves, and returns its report.
 fn check_stored(config: &Case, summary: &Summary) -> String {
     let run = Store::at(&config.store).find("latest").expect("latest leads to the run");
-    assert_eq!(run.state().unwrap(), RunState::Judged(Box::new(summary.clone())));
+    assert!(matches!(run.state().unwrap(), RunState::Judged(stored) if stored.summary == summary.clone()));
     assert_eq!(run.read_plan().unwrap().settings, config.settings);
     assert!(run.nodes().join("n1/log").exists());
     let kept = run.nodes().join("n1/data").exists();
@@ -286,7 +286,7 @@ fn requirement() {
     check_stored(&config, &summary);
     // A summary from an older version does not record the required number of operations.
     let run = Store::at(dir.path()).find("latest").unwrap();
-    run.write_summary(&Summary { require_ops: None, ..summary }).unwrap();
+    run.write_result(&RunResult::load(Summary { require_ops: None, ..summary })).unwrap();
     let output = runner::output_of(&["ordeal", "replay", run.path().to_str().unwrap(), "--net=proxy"]);
     assert_eq!(output.status.code(), Some(Cause::BadInput.code().into()));
     let error = String::from_utf8_lossy(&output.stderr);
@@ -366,7 +366,7 @@ fn stopped() {
     let page = check_stored(&config, &summary);
     let latency = format!("all nodes stopped {:.1} ms after its return", stop.late_ms());
     assert!(page.contains(&latency) && page.contains("n2 starts as pid "), "{latency}");
-    assert!(text::result(&summary).contains(&latency), "{latency}");
+    assert!(text::result(&RunResult::load(summary.clone())).contains(&latency), "{latency}");
 }
 
 fn not_stopped() {
@@ -403,10 +403,10 @@ fn unconfirmed() {
     let stop = Stop { op: 0, other: None, key, what, returned_ns: ns, found_ns: ns, frozen_ns: ns };
     let line = serde_json::to_string(&Event::Stopped { stop }).unwrap() + "\n";
     OpenOptions::new().append(true).open(run.events()).unwrap().write_all(line.as_bytes()).unwrap();
-    let summary = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
+    let summary = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().result.summary;
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 16), "{summary:#?}");
     assert!(summary.findings[0].what.starts_with("a bug in Ordeal: "), "{:?}", summary.findings);
-    assert!(text::result(&summary).contains("a bug in Ordeal: the run was stopped for #0 on "));
+    assert!(text::result(&RunResult::load(summary.clone())).contains("a bug in Ordeal: the run was stopped for #0 on "));
 }
 
 fn run_scenario_in(store: &Path, name: &str, bug: Bug) -> Summary {
@@ -420,14 +420,14 @@ fn run_scenario_in(store: &Path, name: &str, bug: Bug) -> Summary {
         stop: &stop,
         screen: &Screen::new(),
     };
-    perform(find(name).expect("a known scenario"), &context).expect("it can begin")
+    perform(find(name).expect("a known scenario"), &context).expect("it can begin").summary
 }
 
 fn run_scenario(name: &str, bug: Bug) -> Summary {
     let dir = tempfile::tempdir().unwrap();
     let summary = run_scenario_in(dir.path(), name, bug);
     let run = Store::at(dir.path()).find("latest").expect("latest leads to the run");
-    assert_eq!(run.state().unwrap(), RunState::Judged(Box::new(summary.clone())));
+    assert!(matches!(run.state().unwrap(), RunState::Judged(stored) if stored.summary == summary.clone()));
     assert_eq!(run.read_plan().unwrap().scenario.as_deref(), Some(name));
     assert!(std::fs::read_to_string(run.report()).unwrap().contains(name));
     summary

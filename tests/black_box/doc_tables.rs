@@ -26,7 +26,9 @@ fn the_manual_lists_every_episode() {
 
 #[test]
 fn the_manual_lists_every_weak_kind() {
-    assert_tables_list("docs/verdicts.md", "`kind`", &weak_kinds("harness/results/src/verdict"));
+    let mut of_runs = weak_kinds("harness/results/src/verdict");
+    of_runs.insert(ordeal_harness::Weakness::FEW_OPERATIONS.to_owned());
+    assert_tables_list("docs/verdicts.md", "`kind`", &of_runs);
     assert_tables_list("docs/crash-test.md", "`kind`", &weak_kinds("harness/crash/src"));
 }
 

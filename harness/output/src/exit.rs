@@ -1,5 +1,8 @@
 //! Exit codes and their precedence.
 
+/// Starts the hint of an error.
+const HINT: &str = "\nhint: ";
+
 /// The reason for a non-zero exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
@@ -76,23 +79,42 @@ pub fn code_of(causes: &[Cause]) -> u8 {
     Cause::BY_RANK.into_iter().find(|cause| causes.contains(cause)).map_or(0, Cause::code)
 }
 
+/// The parts of an error that a user reads. Each of its causes may end with a hint on a line of its own.
+pub struct Explanation {
+    /// The error and its causes.
+    pub description: String,
+    pub hints: Vec<String>,
+}
+
+impl Explanation {
+    pub fn of(error: &anyhow::Error) -> Explanation {
+        let mut description = String::new();
+        let mut hints = Vec::<String>::new();
+        for cause in error.chain() {
+            let text = cause.to_string();
+            let (own, hint) = text.split_once(HINT).unwrap_or((&text, ""));
+            // Some errors print their cause themselves.
+            if !description.contains(own) {
+                description =
+                    if description.is_empty() { own.to_owned() } else { format!("{description}: {own}") };
+            }
+            if !hint.is_empty() && !hints.iter().any(|earlier| earlier.contains(hint)) {
+                hints.push(hint.to_owned());
+            }
+        }
+        Explanation { description, hints }
+    }
+}
+
 /// Formats an error with its causes, and its hints on lines of their own.
 #[must_use]
 pub fn explain(error: &anyhow::Error) -> String {
-    let (mut causes, mut hints) = (String::new(), String::new());
-    for cause in error.chain() {
-        let text = cause.to_string();
-        let (description, hint) = text.split_once("\nhint: ").unwrap_or((&text, ""));
-        // Some errors print their cause themselves.
-        if !causes.contains(description) {
-            causes =
-                if causes.is_empty() { description.to_owned() } else { format!("{causes}: {description}") };
-        }
-        if !hint.is_empty() && !hints.contains(hint) {
-            hints += &format!("\nhint: {hint}");
-        }
+    let Explanation { mut description, hints } = Explanation::of(error);
+    for hint in hints {
+        description += HINT;
+        description += &hint;
     }
-    causes + &hints
+    description
 }
 
 #[cfg(test)]

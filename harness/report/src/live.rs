@@ -59,7 +59,7 @@ pub fn update(dir: &RunDir) -> anyhow::Result<String> {
 }
 
 fn read(dir: &RunDir) -> anyhow::Result<(Progress, Value)> {
-    let is_running = dir.state()? == RunState::Running;
+    let is_running = matches!(dir.state()?, RunState::Running);
     let names = dir.names();
     let events = named_events(&names, &if dir.events().exists() { dir.read_events()? } else { Vec::new() });
     let faults = spans(&events);

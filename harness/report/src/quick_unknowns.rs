@@ -15,7 +15,8 @@ const ERROR_CHARS_MAX: usize = 100;
 
 /// If an error is why few operations completed, quotes it in that weakness, and replaces the advice of a longer timeout.
 pub fn name_unrecognized_error(weaknesses: &mut [Weakness], summary: &Summary) {
-    let Some(weakness) = weaknesses.iter_mut().find(|weakness| weakness.kind == "few-operations") else {
+    let Some(weakness) = weaknesses.iter_mut().find(|weakness| weakness.kind == Weakness::FEW_OPERATIONS)
+    else {
         return;
     };
     if summary.operations.unknown <= summary.operations.failed {

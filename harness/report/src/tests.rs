@@ -8,7 +8,7 @@ use ordeal_history::{
 };
 use ordeal_plan::{FaultKind, Plan, ReadLevel, Settings, WorkloadName, draw};
 use ordeal_results::artifacts::{
-    AnomalyRecord, Availability, Event, FaultCount, FaultUnavailability, Finding, RunVerdict,
+    AnomalyRecord, Availability, Event, FaultCount, FaultUnavailability, Finding, RunResult, RunVerdict,
     SUMMARY_VERSION, Stop, Summary, Unavailability, Wait,
 };
 use ordeal_results::verdict::{Concluded, SavedFile, metrics, window};
@@ -112,13 +112,13 @@ fn concluded(summary: Summary, operations: Vec<Operation>, events: Vec<Event>) -
     let run_metrics = metrics(&history, window(&events, &history));
     let report = check(&history, &Budget::default(), &|_| {});
     Concluded {
-        summary: Summary { operations: run_metrics.operations, ..summary },
+        result: RunResult::load(Summary { operations: run_metrics.operations, ..summary }),
         plan: plan(),
         history,
         events,
-        figures: run_metrics,
+        metrics: run_metrics,
         report,
-        kept: vec![],
+        saved_files: vec![],
         packets: None,
     }
 }
@@ -246,20 +246,25 @@ fn an_empty_run_has_a_report_too() {
 
 #[test]
 fn the_terminal_summary_ends_with_the_verdict() {
-    let valid =
-        text::result(&summary(RunVerdict::Valid, "Valid: 12 operations on 3 keys are linearizable.", vec![]));
+    let valid = text::result(&RunResult::load(summary(
+        RunVerdict::Valid,
+        "Valid: 12 operations on 3 keys are linearizable.",
+        vec![],
+    )));
     assert!(
         valid.contains("10500 completed, 3 failed, 2 unknown") && valid.contains("6 kills verified"),
         "{valid}"
     );
     assert_eq!(valid.lines().last(), Some("valid: 12 operations on 3 keys are linearizable."));
-    let bad = text::result(&stale_read().summary);
+    let bad = text::result(&stale_read().result);
     assert!(bad.lines().last().unwrap().starts_with("not linearizable: The read by c5"), "{bad}");
     let mut crashed = summary(RunVerdict::Valid, "Valid: 1 operation.", vec![]);
     crashed.exit = 12;
     crashed.findings = vec![Finding { code: 12, what: "n3 exited unexpectedly".to_owned() }];
     crashed.findings.insert(0, Finding { code: 14, what: "too few".to_owned() });
-    for text in [text::result(&crashed), text::brief(&crashed)] {
+    for text in
+        [text::result(&RunResult::load(crashed.clone())), text::brief(&RunResult::load(crashed.clone()))]
+    {
         assert!(text.ends_with("\ncluster failure: n3 exited unexpectedly\n"), "{text}");
         assert!(
             text.contains("\n  history      valid: 1 operation.\n") && text.contains("too few"),
@@ -285,7 +290,7 @@ fn a_pass_says_what_was_tested_what_was_not_and_what_to_do_next() {
         "audit": {"values": 5, "crash_states": 9, "crash_states_restarted": 2, "crash_states_screened": 4},
     });
     passed.run_dir().write_coverage(&serde_json::from_value(coverage).unwrap()).unwrap();
-    let text = text::brief(&passed);
+    let text = text::brief(&RunResult::load(passed.clone()));
     let expected = [
         "  faults       6 verified: kill",
         "  outage       no write succeeded for 12.000 s",
@@ -299,7 +304,8 @@ fn a_pass_says_what_was_tested_what_was_not_and_what_to_do_next() {
     ];
     assert_eq!(Vec::from_iter(text.lines().skip(1).take(expected.len())), expected, "{text}");
     assert!(
-        !text.contains("crash points") && text::result(&passed).contains("1 of 1 crash points"),
+        !text.contains("crash points")
+            && text::result(&RunResult::load(passed.clone())).contains("1 of 1 crash points"),
         "{text}"
     );
 }
@@ -323,13 +329,13 @@ fn a_failure_has_its_warnings_and_its_outage_on_one_screen() {
     };
     failed.warnings.push(warning.sentence());
     failed.run_dir().add_warning(warning).unwrap();
-    let text = text::brief(&failed);
+    let text = text::brief(&RunResult::load(failed.clone()));
     assert!(text.lines().count() <= 12, "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 100 || line.contains(&failed.dir)), "{text}");
     for part in ["(raft.py:7)", "no write succeeded for 6.000 s", "without a read was 0.317 s"] {
         assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
     }
-    assert_eq!(text::result(&failed).matches("KeyError").count(), 1);
+    assert_eq!(text::result(&RunResult::load(failed.clone())).matches("KeyError").count(), 1);
 }
 
 #[test]
@@ -338,7 +344,7 @@ fn a_failed_set_up_prints_the_reason_and_no_metrics() {
     failed.exit = 13;
     failed.findings = vec![Finding { code: 13, what: "set-up failed: no lab".to_owned() }];
     failed.operations = ordeal_results::artifacts::Operations::default();
-    let text = text::result(&failed);
+    let text = text::result(&RunResult::load(failed.clone()));
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].trim_start().starts_with("run "), "{text}");
     assert_eq!(lines[1..], ["harness error: set-up failed: no lab"]);
@@ -368,7 +374,7 @@ fn availability_follows_the_verdict_and_links_to_the_timeline() {
         unavailability(1, FaultKind::Partition, EVIL, 20),
     ];
     late.availability = Some(Availability::of(faults));
-    let text = text::result(&late);
+    let text = text::result(&RunResult::load(late.clone()));
     let lines: Vec<&str> = text.lines().rev().take(2).collect();
     assert!(
         lines[0].starts_with("availability limit exceeded: recover<1s")
@@ -406,7 +412,7 @@ fn a_stopped_run_shows_its_timing_and_saved_files() {
         frozen_ns: 12_352_400_000,
     };
     stopped.stopped = Some(stop);
-    let text = text::result(&stopped);
+    let text = text::result(&RunResult::load(stopped.clone()));
     for part in
         ["at the first violation: #17 on ", "found 2.1 ms and all nodes stopped 7.4 ms after", "/stopped"]
     {
@@ -414,7 +420,7 @@ fn a_stopped_run_shows_its_timing_and_saved_files() {
     }
     let mut of = concluded(stopped, vec![operation(1, "k1", Call::Read, ok(Answer::Value(None)))], vec![]);
     let kept = |name: &str, text: &str| SavedFile { name: name.to_owned(), text: text.to_owned() };
-    of.kept = vec![kept("status", "n1: pid 7 is stopped\n"), kept("n1.stderr", EVIL)];
+    of.saved_files = vec![kept("status", "n1: pid 7 is stopped\n"), kept("n1.stderr", EVIL)];
     let html = html(&of);
     check_markup(&html);
     for part in ["all nodes stopped 7.4 ms after", "<details open><summary>status<", "n1: pid 7 is stopped"] {

@@ -9,7 +9,7 @@ use ordeal_output::problem::Problem;
 use ordeal_plan::{NodeNames, seconds};
 use ordeal_results::artifacts::fault_log::LoggedKinds;
 use ordeal_results::artifacts::{
-    Availability, Coverage, Diagnosis, Event, FaultSpan, Metric, Operations, Recurrence, RunResult, Summary,
+    Availability, Coverage, Diagnosis, Event, FaultSpan, Metric, Operations, Recurrence, RunResult,
     Unavailability, Warning, named_events,
 };
 use ordeal_results::verdict::full_stop;
@@ -32,8 +32,9 @@ const KINDS_COLUMNS_MAX: usize = 72;
 /// The default summary: at most 12 lines of 100 columns, ending with the verdict. Only the path of the run is
 /// never shortened.
 #[must_use]
-pub fn brief(summary: &Summary) -> String {
-    let run = RunResult::of(summary).diagnosed().named();
+pub fn brief(result: &RunResult) -> String {
+    let run = result.clone().diagnosed().named();
+    let summary = &result.summary;
     let Operations { completed, failed, unknown } = summary.operations;
     if completed + failed + unknown == 0 && summary.exit == Cause::SetUp.code() {
         return full(&run);
@@ -247,8 +248,8 @@ fn wrap(text: &str, lines_max: usize, indent: usize) -> Vec<String> {
 
 /// The full summary.
 #[must_use]
-pub fn result(summary: &Summary) -> String {
-    full(&RunResult::of(summary).diagnosed().named())
+pub fn result(result: &RunResult) -> String {
+    full(&result.clone().diagnosed().named())
 }
 
 fn full(run: &RunResult) -> String {
@@ -371,12 +372,6 @@ pub fn availability_by_kind(availability: &Availability, kinds: &LoggedKinds) ->
         lines.push(format!("worst of {}: {}", worst.kind.counted(worst.faults), metrics.join(", ")));
     }
     lines
-}
-
-/// Formats the outcome of a run.
-#[must_use]
-pub fn verdict_line(summary: &Summary) -> String {
-    summary.outcome().to_string()
 }
 
 fn describe_faults(run: &RunResult) -> String {

@@ -36,24 +36,23 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
-use interrupt::Interrupt;
 use ordeal_base::latch::Latch;
 use ordeal_base::threads::Lock;
 use ordeal_lab::Choice;
 use ordeal_lab::machine::Outside;
-pub use ordeal_output::{interrupt, progress};
+use ordeal_output::interrupt::Interrupt;
+use ordeal_output::progress::Screen;
 use ordeal_plan::entry::kinds_of;
 use ordeal_plan::{
     FaultKind, FaultSelection, KindSet, Options, PlannedEpisode, Settings, Variation, has_episodes,
 };
-use ordeal_results::artifacts::{Coverage, SpeedRecord, Summary};
+use ordeal_results::artifacts::{Coverage, RunResult, SpeedRecord};
 use ordeal_results::verdict::RunFacts;
 use ordeal_results::verdict::weak::Expected;
 use ordeal_system::sdk::Collector;
 use ordeal_system::{NodeRole, System};
 use ordeal_workload::registry;
 use ordeal_workload::registry::Entry;
-use progress::Screen;
 
 pub use self::capabilities::capabilities;
 use self::confined::confine;
@@ -90,7 +89,7 @@ struct Run<'a> {
     outside: Option<Outside>,
 }
 
-pub fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
+pub fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<RunResult> {
     let TestSpec { settings, options, environment, .. } = spec;
     let Checks { budget, require_ops, require, .. } = &spec.checks;
     let outside = (options.confined == Some(true)).then(Outside::default);
@@ -174,9 +173,9 @@ pub fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow:
         *run.coverage.locked().faults.entry(fault.kind.name().to_owned()).or_default() += 1;
     }
     let coverage = Some((run.coverage.locked().clone(), expected));
-    let summary = confine(outside, dir, || run.session.conclude(facts, coverage, budget))?;
+    let result = confine(outside, dir, || run.session.conclude(facts, coverage, budget))?;
     screen.clear();
-    Ok(summary)
+    Ok(result)
 }
 
 /// Lists the kinds of a run. Of those that another includes, episodes list only the ones that were named or left out.

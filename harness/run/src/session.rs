@@ -26,9 +26,11 @@ use ordeal_output::secrets;
 use ordeal_plan::{FaultKind, NodeNames, Plan};
 use ordeal_report as report;
 use ordeal_report::quick_unknowns::name_unrecognized_error;
-use ordeal_results::artifacts::{Coverage, Event, EventLog, RunDir, Store, Summary, Warning, named_problem};
+use ordeal_results::artifacts::{
+    Coverage, Event, EventLog, RunDir, RunResult, Store, Warning, named_problem,
+};
 use ordeal_results::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
-use ordeal_results::verdict::{RunFacts, conclude_run, histories, speed};
+use ordeal_results::verdict::{RunFacts, conclude, histories, speed};
 use ordeal_system::System;
 use ordeal_workload::registry::Entry;
 
@@ -148,13 +150,13 @@ impl<'a> Session<'a> {
         facts: RunFacts,
         coverage: Option<(Coverage, Expected)>,
         budget: &Budget,
-    ) -> anyhow::Result<Summary> {
+    ) -> anyhow::Result<RunResult> {
         // The checker comes first, since it must see the values that the clients saw.
-        let summary = self.judge(facts, coverage, budget);
+        let result = self.judge(facts, coverage, budget);
         if let Err(error) = secrets::mask_tree(self.dir.path()) {
             self.screen.say(&format!("error: {}", explain(&error)));
         }
-        summary
+        result
     }
 
     fn judge(
@@ -162,7 +164,7 @@ impl<'a> Session<'a> {
         mut facts: RunFacts,
         coverage: Option<(Coverage, Expected)>,
         budget: &Budget,
-    ) -> anyhow::Result<Summary> {
+    ) -> anyhow::Result<RunResult> {
         if self.interrupt.is_requested() {
             self.report(Problem::new(ProblemKind::Interrupted, "interrupted"));
         }
@@ -173,10 +175,11 @@ impl<'a> Session<'a> {
         facts.system = self.system.name();
         // The diagnosis names the episodes. An error shows when the complete coverage is written.
         coverage.iter().for_each(|(coverage, _)| _ = self.dir.write_coverage(coverage));
-        let is_complete = self.is_workload_complete.load(Ordering::Relaxed);
-        let problems = self.problems.locked().clone();
+        facts.is_workload_complete = self.is_workload_complete.load(Ordering::Relaxed);
+        // Those of the session come first.
+        facts.problems.splice(..0, self.problems.locked().clone());
         let wait = self.screen.waits.begin("the checker");
-        let mut concluded = conclude_run(&self.dir, facts, problems, is_complete, budget, &|progress| {
+        let mut concluded = conclude(&self.dir, facts, budget, &|progress| {
             wait.set(&format!(
                 "the checker, which has done {} of {} keys",
                 progress.keys_done, progress.keys
@@ -185,14 +188,14 @@ impl<'a> Session<'a> {
         wait.set("the report");
         let covered = coverage.map_or(Ok(()), |(mut coverage, expected)| {
             ordeal_results::verdict::coverage::complete(&mut coverage, &concluded);
-            let mut problems = self.dir.read_problems(&concluded.summary);
+            let mut problems = concluded.result.problems.clone();
             if let Some(record) = &mut coverage.speed {
                 record.too_high = speed::too_high(record.factor, &concluded.events, &concluded.history);
                 record.liveness_only = speed::is_liveness_only(&problems);
             }
-            if concluded.summary.exit == 0 {
+            if concluded.result.summary.exit == 0 {
                 coverage.weak = weaknesses(&coverage, &expected, &concluded);
-                name_unrecognized_error(&mut coverage.weak, &concluded.summary);
+                name_unrecognized_error(&mut coverage.weak, &concluded.result.summary);
                 coverage.hint = few_episodes_hint(&coverage, &expected, &concluded);
                 coverage.suggested_speed = speed_hint(&coverage, &expected, &concluded);
             }
@@ -202,21 +205,21 @@ impl<'a> Session<'a> {
                     "the run is weak, and coverage is required",
                 ));
                 // Without the file, the problems are rebuilt from the findings.
-                let _ = concluded.summary.set_problems(problems);
+                let _ = concluded.result.set_problems(problems);
             }
-            self.dir.write_coverage(&coverage)
+            self.dir.write_coverage(concluded.result.coverage.insert(coverage))
         });
-        let passed = concluded.summary.exit == 0;
+        let passed = concluded.result.summary.exit == 0;
         let reported = self.dir.write_report(&report::html(&concluded)).and(covered);
         // Written even if the report failed: a run without a summary counts as interrupted.
-        match self.dir.write_summary(&concluded.summary).and(reported) {
+        match self.dir.write_result(&concluded.result).and(reported) {
             Ok(()) if passed => self.dir.drop_data(),
             Ok(()) => {}
             Err(error) if passed => return Err(error.into()),
             // A full disk must not hide a finding.
             Err(error) => self.screen.say(&error.to_string()),
         }
-        Ok(concluded.summary)
+        Ok(concluded.result)
     }
 
     /// Returns the node that joins during the run, if the system admits one.

@@ -11,7 +11,7 @@ use ordeal_history::display::shell_word;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::say;
 use ordeal_output::secrets;
-use ordeal_results::artifacts::{LATEST, RunDir, RunState, Store, Summary};
+use ordeal_results::artifacts::{LATEST, RunDir, RunResult, RunState, Store};
 
 use super::output::print;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, usage_error};
@@ -63,9 +63,10 @@ pub(super) fn execute(args: &ExportArgs) -> CommandResult {
 }
 
 fn export_run(run: &RunDir, args: &ExportArgs) -> CommandResult {
-    let summary = failed(run).map_err(input_error)?;
-    let required_ops = summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
-    let export = RunExport::of(run, &summary).map_err(input_error)?;
+    let result = failed(run).map_err(input_error)?;
+    let required_ops =
+        result.summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
+    let export = RunExport::of(run, result).map_err(input_error)?;
     let required = run.read_requirements().map_err(input_error)?;
     let command = super::shrink::command(SCHEDULE, applicable(&required, &export.schedule)) + &required_ops;
     if export.rate.is_none() {
@@ -115,17 +116,17 @@ fn write_atomically(out: &Path, write: impl FnOnce(&Path) -> anyhow::Result<Writ
     print(&format!("{}\n", out.join("README.md").display()), 0)
 }
 
-fn failed(run: &RunDir) -> anyhow::Result<Summary> {
+fn failed(run: &RunDir) -> anyhow::Result<RunResult> {
     let (name, hint) = (run.name(), "hint: `ordeal list` shows the runs that failed");
-    let RunState::Judged(summary) = run.state()? else { bail!("run {name} has no verdict\n{hint}") };
-    ensure!(summary.exit != 0, "run {name} did not fail\n{hint}");
-    if let Some(scenario) = &summary.scenario {
-        let seed = summary.settings.seed;
+    let RunState::Judged(result) = run.state()? else { bail!("run {name} has no verdict\n{hint}") };
+    ensure!(result.summary.exit != 0, "run {name} did not fail\n{hint}");
+    if let Some(scenario) = &result.summary.scenario {
+        let seed = result.summary.settings.seed;
         bail!(
             "run {name} has no schedule\nhint: `ordeal run --scenario {scenario} --seed {seed}` runs it again"
         );
     }
-    Ok(*summary)
+    Ok(*result)
 }
 
 /// Creates a temporary directory on the file system of `out`.

@@ -228,7 +228,7 @@ impl HistoryArgs {
     /// Returns the history of a run to work on: its workload's, unless only another one has a violation.
     fn history_of(&self, run: &RunDir, budget: &Budget) -> anyhow::Result<RunHistory> {
         let mut all = histories::of_run(run, budget)?;
-        let has_anomalies = matches!(run.state(), Ok(RunState::Judged(summary)) if !summary.anomalies.is_empty())
+        let has_anomalies = matches!(run.state(), Ok(RunState::Judged(result)) if !result.summary.anomalies.is_empty())
             && run
                 .read_workload()?
                 .and_then(|record| record.result)

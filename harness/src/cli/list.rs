@@ -9,7 +9,6 @@ use ordeal_crash::{CRASH_TESTS, StoredTest};
 use ordeal_history::display::shortened;
 use ordeal_output::progress::say;
 use ordeal_plan::seconds;
-use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{RunDir, RunState, Store};
 use serde::Serialize;
 
@@ -110,14 +109,15 @@ fn row(run: &RunDir, is_json: bool) -> Row {
     let (verdict, completed, exit) = match run.state() {
         Ok(RunState::Running) => ("running".to_owned(), None, None),
         Ok(RunState::Interrupted) => ("interrupted, no verdict".to_owned(), None, None),
-        Ok(RunState::Judged(summary)) => {
+        Ok(RunState::Judged(result)) => {
+            let completed = result.summary.operations.completed;
             // JSON keeps the numbers of the nodes.
-            let outcome = if is_json { summary.outcome() } else { RunResult::of(&summary).named().outcome() };
+            let outcome = if is_json { result.outcome() } else { result.named().outcome() };
             let verdict = match outcome.history {
                 Some(_) => outcome.to_string().lines().next().unwrap_or_default().to_owned(),
                 None => outcome.title,
             };
-            (verdict, Some(summary.operations.completed), Some(summary.exit))
+            (verdict, Some(completed), Some(outcome.exit))
         }
         Err(_) => ("damaged".to_owned(), None, None),
     };

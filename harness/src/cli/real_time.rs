@@ -39,22 +39,21 @@ const REPLAYS_MAX: usize = 3;
 
 /// Replays the failure of a run at this speed, if it needs that, and revises its summary. An error or an interrupt
 /// leaves the verdict as it is.
-pub(super) fn replay_failure(summary: &mut Summary, speed: Speed, net: NetChoice) {
+pub(super) fn replay_failure(result: &mut RunResult, speed: Speed, net: NetChoice) {
     let is_interrupted = || Interrupt::watch(Arc::new(Latch::new())).is_ok_and(|it| it.is_requested());
-    let result = RunResult::of(summary);
-    if !speed.is_fast() || !result.is_bug() || is_skipped(&result) || is_interrupted() {
+    if !speed.is_fast() || !result.is_bug() || is_skipped(result) || is_interrupted() {
         return;
     }
     let seconds = BUDGET.as_secs();
     say(&format!("failed at speed {speed}; replaying at speed 1 for about {seconds} s, which Ctrl-C skips"));
     let (since, mut record) = (Instant::now(), RealTimeReplay::default());
-    if let Err(error) = replay(summary, speed, net, &mut record) {
+    if let Err(error) = replay(&result.summary, speed, net, &mut record) {
         say(&format!("warning: {}", explain(&error.context("the replay at speed 1 ended early"))));
         record.result =
             if record.result == Recurrence::NotRecurred { Recurrence::Unknown } else { record.result };
     }
     record.time_ms = millis(since.elapsed());
-    if let Err(error) = add_real_time_replay(summary, record) {
+    if let Err(error) = add_real_time_replay(result, record) {
         say(&format!("warning: {}", explain(&error.context("store the replay at speed 1"))));
     }
 }
@@ -83,10 +82,10 @@ fn replay(
             let (replayed, took) =
                 lab::apart(summary.lab.unwrap_or(LabKind::Proxy), || pool.run_replay(schedule, &[]))?;
             say(&format!("replay at speed 1: {}", describe(&replayed)));
-            let has_passed = [0, Cause::Requirement.code()].contains(&replayed.exit);
+            let has_passed = [0, Cause::Requirement.code()].contains(&replayed.summary.exit);
             let result = match original.is_same(&replayed) {
                 true => Recurrence::Recurred,
-                false if RunResult::of(&replayed).is_bug() => Recurrence::OtherFailure,
+                false if replayed.is_bug() => Recurrence::OtherFailure,
                 false if has_passed && !original.is_inconclusive(&replayed) => Recurrence::NotRecurred,
                 false => Recurrence::Unknown,
             };

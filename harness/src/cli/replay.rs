@@ -9,7 +9,7 @@ use ordeal_lab::clocks::Speed;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
+use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, Store};
 use serde::Serialize;
 
 use super::output::{print, print_json};
@@ -112,7 +112,7 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     let latest = store.latest();
     let mut pool =
         Pool::new(&original, args.net, args.store.store.clone(), args.jobs).map_err(set_up_error)?;
-    let (mut measured, mut summaries, mut fatal_error) = (Reproduction::default(), Vec::new(), None);
+    let (mut measured, mut results, mut fatal_error) = (Reproduction::default(), Vec::new(), None);
     let earlier = run.read_reproduction(&run.schedule()).unwrap_or_default();
     let mut trial =
         args.confidence.map(|it| Trial::new(Rate { failed: earlier.failed, plays: earlier.replays }, it));
@@ -121,22 +121,23 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     for number in 1..=args.times.unwrap_or(if trial.is_some() { u32::MAX } else { planned }) {
         let times = planned.max(number);
         let upcoming = vec![original.schedule.clone(); ((times - number) as usize).min(pool.jobs)];
-        let (summary, took) = match pool.run_replay(&original.schedule, &upcoming) {
+        let (result, took) = match pool.run_replay(&original.schedule, &upcoming) {
             Ok(result) => result,
             Err(error) => {
                 fatal_error = Some(error.context(format!("replay {number} of {times}")));
                 break;
             }
         };
-        let (is_finished, is_same) = (has(&summary, Cause::Interrupted.code()), original.is_same(&summary));
-        let other = if !is_same && summary.exit == original.code { " (another kind of failure)" } else { "" };
-        say(&format!("replay {number} of {times}{other}: {}", describe(&summary)));
-        let is_counted = is_same || !(is_finished || original.is_inconclusive(&summary));
+        let (is_finished, is_same) = (has(&result, Cause::Interrupted.code()), original.is_same(&result));
+        let other =
+            if !is_same && result.summary.exit == original.code { " (another kind of failure)" } else { "" };
+        say(&format!("replay {number} of {times}{other}: {}", describe(&result)));
+        let is_counted = is_same || !(is_finished || original.is_inconclusive(&result));
         if is_counted {
             measured.note(is_same, millis(took));
         }
-        trial.iter_mut().for_each(|trial| trial.note(&summary, is_same, is_counted));
-        summaries.push(summary);
+        trial.iter_mut().for_each(|trial| trial.note(&result.summary, is_same, is_counted));
+        results.push(result);
         if is_finished || pool.is_interrupted() || trial.as_ref().is_some_and(Trial::is_over) {
             break;
         }
@@ -154,13 +155,13 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     let stopped_by =
         if is_interrupted { Some(Cause::Interrupted) } else { fatal_error.as_ref().map(|_| Cause::SetUp) };
     match fatal_error.filter(|_| !is_interrupted) {
-        Some(error) if summaries.is_empty() => return Err(set_up_error(error)),
+        Some(error) if results.is_empty() => return Err(set_up_error(error)),
         // Still report the earlier replays.
         Some(error) => say(&format!("{error:#}")),
         None => {}
     }
     let rate = Rate { failed: measured.failed, plays: measured.replays };
-    let mut codes = Vec::from_iter(summaries.iter().map(|summary| summary.exit));
+    let mut codes = Vec::from_iter(results.iter().map(|result| result.summary.exit));
     codes.extend(stopped_by.map(Cause::code).filter(|code| !is_interrupted || !codes.contains(code)));
     let (exit, conclusion) = match trial.as_ref().map(Trial::conclude).filter(|_| !is_interrupted) {
         Some((exit, _, sentence)) if !args.json => {
@@ -190,7 +191,7 @@ fn replay(args: &ReplayArgs) -> CommandResult {
         low,
         high,
         codes,
-        runs: summaries.into_iter().map(|summary| summary.run).collect(),
+        runs: results.into_iter().map(|result| result.summary.run).collect(),
         conclusion,
     };
     print_json(&outcome, exit)
@@ -207,13 +208,13 @@ pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir,
 }
 
 /// Describes one replay in a line.
-pub(super) fn describe(summary: &Summary) -> String {
-    let named = RunResult::of(summary).named();
+pub(super) fn describe(result: &RunResult) -> String {
+    let named = result.clone().named();
     let what = named.problems.first().map_or(&named.summary.sentence, |first| &first.text);
     format!(
         "exit code {}, run {}: {}",
-        summary.exit,
-        summary.run,
+        result.summary.exit,
+        result.summary.run,
         printable(what.lines().next().unwrap_or_default())
     )
 }

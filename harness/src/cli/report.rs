@@ -9,6 +9,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use ordeal_history::Budget;
 use ordeal_output::exit::Cause;
+use ordeal_output::problem::Problem;
 use ordeal_output::secrets;
 use ordeal_report::page::{file_page, html_around};
 use ordeal_report::{GENERATOR, repeat};
@@ -129,11 +130,11 @@ fn is_other_file(output: &Path) -> bool {
 
 fn make(run: &RunDir, around_ns: Option<u64>) -> anyhow::Result<()> {
     let mut concluded: Concluded = match run.state()? {
-        RunState::Judged(summary) => reload(run, *summary)?,
+        RunState::Judged(result) => reload(*result)?,
         RunState::Interrupted => {
             let what = "the harness exited before the final check; this verdict covers what it had recorded";
-            let causes = vec![(Cause::Interrupted, what.to_owned())];
-            let facts = RunFacts { causes, system: "not recorded".to_owned(), ..RunFacts::default() };
+            let problems = vec![Problem::of(Cause::Interrupted, what)];
+            let facts = RunFacts { problems, system: "not recorded".to_owned(), ..RunFacts::default() };
             conclude(run, facts, &Budget::default(), &|_| {})?
         }
         RunState::Running => {

@@ -13,7 +13,6 @@ use ordeal_plan::node_names::NodeNames;
 use ordeal_plan::{FaultSelection, KindSet, Schedule};
 use ordeal_report::text;
 use ordeal_results::artifacts::require::Requirement;
-use ordeal_results::artifacts::result::RunResult;
 use ordeal_run::spec;
 use ordeal_run::spec::{Checks, Environment, Request, ScheduleFile, TestSpec};
 
@@ -150,15 +149,15 @@ pub(super) fn execute_request(
         return print(&names.annotate(&format!("{schedule}{}\n", plan.remark())), 0);
     }
     let mut ended = execute_spec(&spec).map_err(set_up_error)?;
-    if let Ended::Here(summary) = &mut ended {
-        super::real_time::replay_failure(summary, spec.options.speed(), spec.environment.net);
+    if let Ended::Here(result) = &mut ended {
+        super::real_time::replay_failure(result, spec.options.speed(), spec.environment.net);
         crate::run::child::write_own_cpu_time();
     }
     match ended {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),
-        Ended::Here(summary) if output.json => print_json(&RunResult::of(&summary).json(), summary.exit),
-        Ended::Here(summary) if output.verbose => print(&reword(text::result(&summary)), summary.exit),
-        Ended::Here(summary) => print(&reword(text::brief(&summary)), summary.exit),
+        Ended::Here(result) if output.json => print_json(&result.json(), result.summary.exit),
+        Ended::Here(result) if output.verbose => print(&reword(text::result(&result)), result.summary.exit),
+        Ended::Here(result) => print(&reword(text::brief(&result)), result.summary.exit),
     }
 }
 

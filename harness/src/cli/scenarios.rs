@@ -63,7 +63,7 @@ pub(super) fn run(options: &ScenarioOptions) -> CommandResult {
     let stop = Arc::new(Latch::new());
     let interrupt = Interrupt::watch(Arc::clone(&stop)).map_err(set_up_error)?;
     let screen = Screen::new();
-    let (mut summaries, mut set_up_errors) = (Vec::new(), 0);
+    let (mut results, mut set_up_errors) = (Vec::new(), 0);
     for scenario in &options.scenarios {
         if stop.is_set() {
             break;
@@ -79,9 +79,9 @@ pub(super) fn run(options: &ScenarioOptions) -> CommandResult {
             screen: &screen,
         };
         match perform(scenario, &context) {
-            Ok(summary) => {
-                screen.say(&outcome(&summary));
-                summaries.push(summary);
+            Ok(result) => {
+                screen.say(&outcome(&result.summary));
+                results.push(result);
             }
             Err(error) if options.scenarios.len() == 1 => return Err(set_up_error(error)),
             // The other scenarios still run and are reported.
@@ -92,6 +92,7 @@ pub(super) fn run(options: &ScenarioOptions) -> CommandResult {
         }
     }
     screen.clear();
+    let summaries: Vec<Summary> = results.iter().map(|result| result.summary.clone()).collect();
     let mut exits: Vec<u8> = summaries.iter().map(|summary| summary.exit).collect();
     exits.extend(std::iter::repeat_n(Cause::SetUp.code(), set_up_errors));
     let skipped = options.scenarios.len() - exits.len();
@@ -99,9 +100,9 @@ pub(super) fn run(options: &ScenarioOptions) -> CommandResult {
     if options.json {
         return print(&json_lines(&summaries)?, exit);
     }
-    match &summaries[..] {
+    match &results[..] {
         [one] if options.scenarios.len() == 1 => print(&text::result(one), exit),
-        several => print(&(table(several) + &total(&exits, skipped)), exit),
+        _ => print(&(table(&summaries) + &total(&exits, skipped)), exit),
     }
 }
 

@@ -15,7 +15,7 @@ use ordeal_plan::timing::repeated;
 use ordeal_plan::{Options, Schedule, has_episodes, seconds, timed_families};
 use ordeal_results::artifacts::require::Requirement;
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunState, Store, Summary};
+use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunState, Store};
 use ordeal_system::ExternalSystem;
 
 use super::output::print;
@@ -111,7 +111,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         original.window_ms = None;
     }
     // The diagnosis may be about another problem.
-    if args.signature.is_some() && matches!(run.state(), Ok(RunState::Judged(it)) if it.findings.len() > 1) {
+    if args.signature.is_some() && matches!(run.state(), Ok(RunState::Judged(it)) if it.problems.len() > 1) {
         (original.kind, original.window_ms) = (None, None);
     }
     original.schedule.options.repeat = original.window_ms.map(|_| true);
@@ -256,41 +256,40 @@ impl Replayer<'_> {
     }
 
     /// Runs a schedule, retrying if its faults could not be injected: such a replay is inconclusive.
-    fn run_with_retries(&mut self, schedule: &Schedule) -> anyhow::Result<(Summary, Duration)> {
+    fn run_with_retries(&mut self, schedule: &Schedule) -> anyhow::Result<(RunResult, Duration)> {
         // A sequential test usually needs the same schedule again.
         let mut upcoming = self.upcoming.take().unwrap_or_else(|| vec![schedule.clone(); self.pool.jobs]);
         upcoming.truncate(self.pool.jobs);
         for _ in 1..TRIES {
-            let (summary, took) = self.pool.run_replay(schedule, &upcoming)?;
-            if has(&summary, Cause::Interrupted.code()) || !self.original.is_inconclusive(&summary) {
-                return Ok((summary, took));
+            let (result, took) = self.pool.run_replay(schedule, &upcoming)?;
+            if has(&result, Cause::Interrupted.code()) || !self.original.is_inconclusive(&result) {
+                return Ok((result, took));
             }
             // This includes the nodes' data. A failure to remove it only wastes space.
-            let _ = std::fs::remove_dir_all(summary.dir);
+            let _ = std::fs::remove_dir_all(result.dir.path());
         }
         self.pool.run_replay(schedule, &upcoming)
     }
 
     fn run_one(&mut self, schedule: &Schedule) -> anyhow::Result<Option<Trial>> {
-        let (summary, took) = self.run_with_retries(schedule)?;
-        if has(&summary, Cause::Interrupted.code()) {
+        let (result, took) = self.run_with_retries(schedule)?;
+        if has(&result, Cause::Interrupted.code()) {
             return Ok(None);
         }
         self.replay_count += 1;
-        let result = RunResult::of(&summary);
         let problems = self.signature.map(|_| result.distinct_problems()).unwrap_or_default();
-        let RunResult { dir, diagnosis, .. } = result;
+        let RunResult { dir, summary, diagnosis, .. } = &result;
         let failed = match self.signature {
             Some(signature) => problems.iter().any(|problem| problem.has_signature(signature)),
-            None => self.original.is_same(&summary),
+            None => self.original.is_same(&result),
         };
         // The final reads may be the first to miss a write, long after the fault that lost it.
         let window =
-            diagnosis.as_ref().and_then(|it| window_ms(&dir, it)).filter(|_| has_episodes(&schedule.entries));
+            diagnosis.as_ref().and_then(|it| window_ms(dir, it)).filter(|_| has_episodes(&schedule.entries));
         let at_ms = match window {
             _ if !failed || problems.len() > 1 => None,
             Some((from_ms, until_ms)) => Some(if until_ms < summary.clients_ms { until_ms } else { from_ms }),
-            None => shown_ms(dir.path(), &summary)?,
+            None => shown_ms(&result)?,
         };
         let measured = self.measured.entry(schedule.to_string()).or_default();
         measured.note(failed, millis(took));
@@ -305,7 +304,8 @@ impl Replayer<'_> {
             "replay {number}: {what}: {end}, {} of {} so far; {left} s left",
             so_far.failed, so_far.replays
         ));
-        let obsolete = if failed { self.last_failed.replace(summary.dir) } else { Some(summary.dir) };
+        let obsolete =
+            if failed { self.last_failed.replace(summary.dir.clone()) } else { Some(summary.dir.clone()) };
         if let Some(obsolete) = obsolete {
             // A failure to remove it only wastes space.
             let _ = std::fs::remove_dir_all(obsolete);

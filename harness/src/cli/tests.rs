@@ -7,8 +7,9 @@ use std::path::Path;
 use clap::{CommandFactory, Parser};
 use ordeal_history::Budget;
 use ordeal_output::exit::Cause;
+use ordeal_output::problem::Problem;
 use ordeal_plan::{FaultKind, Options, Plan, Schedule};
-use ordeal_results::artifacts::{EventLog, RunDir, RunVerdict, Store, Summary};
+use ordeal_results::artifacts::{EventLog, RunDir, RunResult, RunVerdict, Store, Summary};
 use ordeal_results::verdict::{RunFacts, conclude};
 
 use super::*;
@@ -367,7 +368,8 @@ fn a_run_without_a_known_outcome_is_unknown() {
     let dir = tempfile::tempdir().unwrap();
     let (write, _) = WRITE_A.split_once('\n').unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{write}\n"));
-    let summary = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
+    let result = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().result;
+    let summary = &result.summary;
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotJudged, 11), "{summary:#?}");
     assert_eq!(summary.sentence, "No operation has a known outcome.");
 }
@@ -378,12 +380,13 @@ fn an_unsafe_run_stays_unsafe_when_checked_again() {
     let dir = tempfile::tempdir().unwrap();
     let store = dir.path().to_str().unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("\"a\"")));
-    let causes = vec![(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7".to_owned())];
-    let facts = RunFacts { causes, ..RunFacts::default() };
-    let summary = conclude(&run, facts, &Budget::default(), &|_| {}).unwrap().summary;
+    let problems = vec![Problem::of(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7")];
+    let facts = RunFacts { problems, ..RunFacts::default() };
+    let result = conclude(&run, facts, &Budget::default(), &|_| {}).unwrap().result;
+    let summary = &result.summary;
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Unsafe, 10), "{summary:#?}");
     assert!(summary.warnings.iter().any(|line| line.starts_with("kill: none of ")), "{:?}", summary.warnings);
-    run.write_summary(&summary).unwrap();
+    run.write_result(&result).unwrap();
     exits(&["check", "latest", "--store", store], 10);
     exits(&["check", "latest", "latest", "--store", store, "--json"], 10);
     exits(&["check", "latest", "--key", "k", "--store", store], 0);
@@ -394,11 +397,12 @@ fn an_unsafe_run_stays_unsafe_when_checked_again() {
 fn two_violations_are_each_reported_once() {
     let dir = tempfile::tempdir().unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("null")));
-    let causes = vec![(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7".to_owned())];
-    let facts = RunFacts { causes, ..RunFacts::default() };
-    let summary = conclude(&run, facts, &Budget::default(), &|_| {}).unwrap().summary;
+    let problems = vec![Problem::of(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7")];
+    let facts = RunFacts { problems, ..RunFacts::default() };
+    let result = conclude(&run, facts, &Budget::default(), &|_| {}).unwrap().result;
+    let summary = &result.summary;
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
-    let text = ordeal_report::text::result(&summary);
+    let text = ordeal_report::text::result(&result);
     for what in ["Stale read", "both lead"] {
         assert_eq!(text.matches(what).count(), 1, "{text}");
     }
@@ -409,16 +413,16 @@ fn two_violations_are_each_reported_once() {
 fn a_replay_that_missed_faults_is_inconclusive() {
     let dir = tempfile::tempdir().unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("null")));
-    let failed = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
-    run.write_summary(&failed).unwrap();
+    let failed = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().result;
+    run.write_result(&failed).unwrap();
     run.write_schedule(&Schedule { options: Options::of(&plan().settings), entries: plan().entries }, "")
         .unwrap();
     let original = Replay::of(&run).unwrap();
-    let mut other = Summary { exit: 0, findings: vec![], ..failed.clone() };
+    let mut other = RunResult::load(Summary { exit: 0, findings: vec![], ..failed.summary.clone() });
     assert!(!original.is_inconclusive(&other), "it had its faults, and did not fail");
-    other.faults[0].missed = 1;
+    other.summary.faults[0].missed = 1;
     assert!(original.is_inconclusive(&other));
-    other.exit = failed.exit;
+    other.summary.exit = failed.summary.exit;
     assert!(!original.is_inconclusive(&other), "it failed anyway");
 }
 

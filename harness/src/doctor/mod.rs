@@ -19,7 +19,7 @@ use ordeal_lab::sandbox::probe::Trial;
 use ordeal_lab::sandbox::step_kind::StepKind;
 use ordeal_lab::stalls::prove_stalls;
 use ordeal_lab::{LabKind, NetChoice, choose, clocks};
-use ordeal_output::exit::Cause;
+use ordeal_output::exit::{Cause, Explanation};
 use ordeal_system::{ExternalSystem, System};
 use serde::{Deserialize, Serialize};
 
@@ -192,12 +192,9 @@ fn check(what: &str, otherwise: State, result: anyhow::Result<String>) -> Check 
     match result {
         Ok(found) => Check { what, state: State::Ok, found, hint: None },
         Err(error) => {
-            let text = format!("{error:#}");
-            let (found, hint) = match text.split_once("\nhint: ") {
-                Some((found, hint)) => (found, Some(one_line(hint))),
-                None => (text.as_str(), None),
-            };
-            Check { what, state: otherwise, found: one_line(found), hint }
+            let Explanation { description, hints } = Explanation::of(&error);
+            let hint = if hints.is_empty() { None } else { Some(one_line(&hints.join("\n"))) };
+            Check { what, state: otherwise, found: one_line(&description), hint }
         }
     }
 }

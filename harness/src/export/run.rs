@@ -11,7 +11,7 @@ use ordeal_report::diagnosis::data_rows;
 use ordeal_report::page::html_filtered;
 use ordeal_report::repeat;
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, Summary, named_incident};
+use ordeal_results::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, named_incident};
 use ordeal_results::verdict::reload;
 
 use super::bundle::{Bundle, REPRODUCE};
@@ -38,12 +38,12 @@ pub(crate) struct RunExport<'a> {
 
 impl<'a> RunExport<'a> {
     /// Takes the shrunk schedule if there is one.
-    pub(crate) fn of(run: &'a RunDir, summary: &Summary) -> anyhow::Result<RunExport<'a>> {
+    pub(crate) fn of(run: &'a RunDir, result: RunResult) -> anyhow::Result<RunExport<'a>> {
         let is_shrunk = run.shrunk().exists();
         let path = if is_shrunk { run.shrunk() } else { run.schedule() };
         Ok(RunExport {
             run,
-            result: RunResult::of(summary).diagnosed(),
+            result: result.diagnosed(),
             schedule: Schedule::load(&path)?,
             is_shrunk,
             rate: run.read_reproduction(&path),
@@ -67,9 +67,7 @@ impl<'a> RunExport<'a> {
             copy_lines(&self.run.history(), &out.join("history.jsonl"), |line| redactor.history_line(line))?;
         }
         let page = match self.run.history().exists() {
-            true => html_filtered(&reload(self.run, self.result.summary.clone())?, &|line| {
-                redactor.log_line(&line)
-            }),
+            true => html_filtered(&reload(self.result.clone())?, &|line| redactor.log_line(&line)),
             // A nightly may have kept only the report.
             false => {
                 fs::read_to_string(self.run.report()).context("the run has neither a history nor a report")?

@@ -18,7 +18,7 @@ use ordeal_results::artifacts::{
 use ordeal_results::verdict::histories::phase_ns;
 
 use super::record::{Counts, ProfileStats, is_inconclusive};
-use crate::run::child::{error_line, read_stderr, read_summary};
+use crate::run::child::{error_line, read_result, read_stderr};
 
 const NS_PER_MS: u64 = 1_000_000;
 /// The kind of anomaly in which the final reads of two nodes disagree.
@@ -51,7 +51,7 @@ impl ChildRun {
         {
             return ChildRun::of_crash_test(profile, summary);
         }
-        let Some(summary) = read_summary(dir) else {
+        let Some(result) = read_result(dir) else {
             let stderr = read_stderr(dir);
             let refusals = [Cause::SetUp, Cause::Usage, Cause::BadInput];
             let is_refused = refusals.iter().any(|cause| status.code() == Some(cause.code().into()));
@@ -62,14 +62,13 @@ impl ChildRun {
             };
             return ChildRun::error(dir, cause, &message);
         };
-        let result = RunResult::of(&summary);
         let problems = result.distinct_problems();
         let named_problems = result.clone().named().distinct_problems();
         ChildRun {
-            code: summary.exit,
+            code: result.summary.exit,
             problems,
             named_problems,
-            dir: Some(summary.dir.into()),
+            dir: Some(result.dir.path().to_owned()),
             result: Some(result),
             crash_test: None,
         }
@@ -159,7 +158,7 @@ impl ChildRun {
     pub(super) fn looks_starved(&self) -> bool {
         let mut weak = self.coverage().into_iter().flat_map(|coverage| &coverage.weak);
         let is_undecided = is_inconclusive(self.code) && self.known_failure().is_none();
-        self.was_too_fast() || is_undecided || weak.any(|weak| weak.kind == "few-operations")
+        self.was_too_fast() || is_undecided || weak.any(|weak| weak.kind == Weakness::FEW_OPERATIONS)
     }
 
     /// Returns whether a fast run only missed deadlines, and its replays at speed 1 did not fail.

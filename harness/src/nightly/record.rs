@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ordeal_base::text::head;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
-use ordeal_output::problem::signature::LOST;
+use ordeal_output::problem::signature::without_loss;
 use ordeal_results::artifacts::{FaultTable, RealTimeReplay};
 use serde::{Deserialize, Serialize};
 
@@ -239,7 +239,7 @@ impl Record {
 
     pub(super) fn accepts(&self, signature: &str) -> Option<&str> {
         // Earlier releases gave the group the id of its signature without the effect.
-        let plain = signature.strip_suffix(LOST);
+        let plain = without_loss(signature);
         let alias = self.groups.get(signature).and_then(|group| group.alias.as_deref());
         let mut names = [signature].into_iter().chain(plain).chain(alias);
         names.find_map(|name| self.settings.config.accepts(&group_id(name), name))

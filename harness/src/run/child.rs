@@ -16,7 +16,7 @@ use ordeal_lab::sandbox::command::this_program;
 use ordeal_lab::sandbox::exec::SELF;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::LOG_BYTES_MAX;
-use ordeal_results::artifacts::{Summary, tail};
+use ordeal_results::artifacts::{RunResult, tail};
 
 const STDOUT: &str = "stdout.txt";
 pub(crate) const STDERR: &str = "stderr.txt";
@@ -89,8 +89,8 @@ pub(crate) fn most_severe(codes: &[u8]) -> u8 {
 }
 
 /// Reads the verdict of an `ordeal run --json` whose output went to `dir`.
-pub(crate) fn read_summary(dir: &Path) -> Option<Summary> {
-    serde_json::from_slice(&fs::read(dir.join(STDOUT)).ok()?).ok()
+pub(crate) fn read_result(dir: &Path) -> Option<RunResult> {
+    serde_json::from_slice(&fs::read(dir.join(STDOUT)).ok()?).ok().map(RunResult::load)
 }
 
 /// Returns the processor time of this process, or of the children that it has reaped.

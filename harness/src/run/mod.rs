@@ -17,7 +17,7 @@ use ordeal_output::failure::Failure;
 use ordeal_output::progress::Screen;
 use ordeal_plan::Options;
 use ordeal_plan::maelstrom::Parameters;
-use ordeal_results::artifacts::Summary;
+use ordeal_results::artifacts::RunResult;
 use ordeal_run::spec::{Adapter, FileAdapter, MaelstromAdapter, TestSpec};
 
 use self::replay::Entry;
@@ -28,7 +28,7 @@ pub enum Ended {
     /// It ran in a sandboxed process, which printed all output and exited with this code.
     Elsewhere(u8),
     /// It ran in this process.
-    Here(Box<Summary>),
+    Here(Box<RunResult>),
 }
 
 /// Executes a test, in the sandbox if its network needs one.

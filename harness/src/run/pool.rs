@@ -15,10 +15,10 @@ use nix::sys::signal::Signal;
 use ordeal_lab::NetChoice;
 use ordeal_output::secrets;
 use ordeal_plan::Schedule;
-use ordeal_results::artifacts::Summary;
+use ordeal_results::artifacts::RunResult;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::child::{self, Process, error_line, read_stderr, read_summary};
+use super::child::{self, Process, error_line, read_result, read_stderr};
 use super::replay::Replay;
 
 const TICK: Duration = Duration::from_millis(20);
@@ -72,7 +72,7 @@ impl<'a> Pool<'a> {
         &mut self,
         schedule: &Schedule,
         upcoming: &[Schedule],
-    ) -> anyhow::Result<(Summary, Duration)> {
+    ) -> anyhow::Result<(RunResult, Duration)> {
         let wanted = Vec::from_iter(std::iter::once(schedule).chain(upcoming));
         self.started.retain(|job| job.took.is_some() || wanted.contains(&&job.schedule));
         let mut is_signalled = false;
@@ -103,9 +103,9 @@ impl<'a> Pool<'a> {
             std::thread::sleep(TICK);
         };
         let dir = &job.process.dir;
-        let summary = read_summary(dir)
+        let result = read_result(dir)
             .with_context(|| format!("the replay did not start: {}", error_line(&read_stderr(dir))))?;
-        Ok((summary, took))
+        Ok((result, took))
     }
 
     fn start(&self, schedule: &Schedule) -> anyhow::Result<Job> {

@@ -9,7 +9,7 @@ use ordeal_output::exit::Cause;
 use ordeal_plan::{FaultKind, Options, Schedule, WorkloadName, has_episodes, timed_families};
 use ordeal_results::artifacts::require::Requirement;
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{Diagnosis, Event, FaultCount, RunDir, RunState, Stall, Store, Summary};
+use ordeal_results::artifacts::{Diagnosis, Event, FaultCount, RunDir, RunState, Stall};
 use ordeal_results::verdict::histories::phase_ns;
 use ordeal_run::spec::Checks;
 use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME};
@@ -74,13 +74,13 @@ impl Replay {
                 dir.name()
             );
         }
-        let RunState::Judged(summary) = dir.state()? else {
+        let RunState::Judged(mut result) = dir.state()? else {
             bail!(
                 "run {} has no verdict to reproduce\nhint: `ordeal list` shows the runs that have one",
                 dir.name()
             );
         };
-        let mut result = RunResult::of(&summary);
+        let summary = result.summary.clone();
         if summary.exit == Cause::Requirement.code()
             && summary.require_ops.is_none()
             && result.weaknesses().is_empty()
@@ -151,18 +151,18 @@ impl Replay {
 
     /// Returns whether a run has the same kind of failure, possibly alongside a more severe one.
     #[must_use]
-    pub fn is_same(&self, summary: &Summary) -> bool {
-        RunResult::of(summary).diagnosed().has_failure(self.code, self.kind.as_ref())
+    pub fn is_same(&self, result: &RunResult) -> bool {
+        result.clone().diagnosed().has_failure(self.code, self.kind.as_ref())
     }
 
     /// Returns whether a run with another result is inconclusive: its faults could not be injected, or it
     /// missed more of them than the original.
     #[must_use]
-    pub fn is_inconclusive(&self, summary: &Summary) -> bool {
+    pub fn is_inconclusive(&self, result: &RunResult) -> bool {
         // Episodes choose their own faults, so their counts are not comparable.
         let missed_more =
-            self.schedule.options.episode_faults.is_none() && missed(&summary.faults) > self.missed;
-        !self.is_same(summary) && (has(summary, Cause::SetUp.code()) || missed_more)
+            self.schedule.options.episode_faults.is_none() && missed(&result.summary.faults) > self.missed;
+        !self.is_same(result) && (has(result, Cause::SetUp.code()) || missed_more)
     }
 }
 
@@ -197,22 +197,22 @@ fn missed(faults: &[FaultCount]) -> usize {
 
 /// Returns whether `code` is among the causes of a run's failure.
 #[must_use]
-pub fn has(summary: &Summary, code: u8) -> bool {
-    summary.findings.iter().any(|finding| finding.code == code)
+pub fn has(result: &RunResult, code: u8) -> bool {
+    result.problems.iter().any(|problem| problem.cause.code() == code)
 }
 
 /// Returns when a run's failure became visible, in milliseconds since the workload began, if it has a time.
 ///
 /// # Errors
 /// If its events cannot be read.
-pub fn shown_ms(dir: &std::path::Path, summary: &Summary) -> anyhow::Result<Option<u64>> {
-    let events = Store::at(dir).find(&summary.dir)?.read_events()?;
+pub fn shown_ms(result: &RunResult) -> anyhow::Result<Option<u64>> {
+    let events = result.dir.read_events()?;
     let clients_ns = phase_ns(&events, "clients");
     let crashed_ns = events.iter().find_map(|event| match event {
         Event::Crashed { at_ns, .. } => Some(*at_ns),
         _ => None,
     });
-    let violated_ns = summary.anomalies.iter().map(|anomaly| anomaly.at_ns).min();
+    let violated_ns = result.summary.anomalies.iter().map(|anomaly| anomaly.at_ns).min();
     let shown_ns = violated_ns.or(crashed_ns);
     Ok(shown_ns.zip(clients_ns).map(|(shown_ns, clients_ns)| shown_ns.saturating_sub(clients_ns) / 1_000_000))
 }

@@ -131,7 +131,7 @@ fn run_page(run: &RunDir) -> Result<(Trust, String), Error> {
             return Ok((Trust::Stored, page.unwrap_or_default()));
         }
         RunState::Interrupted => live::page(run),
-        RunState::Judged(summary) => reload(run, *summary).map(|concluded| html(&concluded)),
+        RunState::Judged(result) => reload(*result).map(|concluded| html(&concluded)),
     };
     match (drawn, page) {
         (Ok(drawn), _) => Ok((Trust::Drawn, drawn)),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use ordeal_output::exit::Cause;
 use ordeal_report::text;
-use ordeal_results::artifacts::{Summary, Weakness};
+use ordeal_results::artifacts::{RunResult, Summary, Weakness};
 use serde::{Deserialize, Serialize};
 
 /// How a test ended. If several apply, it is the most serious one (docs/verdicts.md).
@@ -130,10 +130,10 @@ impl Outcome {
 impl Finished {
     /// Parses the output of `ordeal run --json`, and reads the rest from the run's directory.
     pub(super) fn parse(json: &str) -> serde_json::Result<Finished> {
-        let summary: Summary = serde_json::from_str(json)?;
-        let weak = summary.weaknesses();
-        let explanation = text::result(&summary).trim_end().to_owned();
-        let report = Some(summary.run_dir().report()).filter(|path| path.is_file());
-        Ok(Finished { summary, weak, explanation, report })
+        let result = RunResult::load(serde_json::from_str(json)?);
+        let weak = result.weaknesses().to_vec();
+        let explanation = text::result(&result).trim_end().to_owned();
+        let report = Some(result.dir.report()).filter(|path| path.is_file());
+        Ok(Finished { summary: result.summary, weak, explanation, report })
     }
 }

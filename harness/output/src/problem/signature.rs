@@ -11,7 +11,7 @@ use crate::exit::Cause;
 use crate::secrets;
 
 /// Ends the signature of a violation that lost data. The other effects have anomalies of their own names.
-pub const LOST: &str = ", lost for good";
+const LOST: &str = ", lost for good";
 const SIGNATURE_CHARS_MAX: usize = 160;
 
 pub fn signature(cause: Cause, symptom: &str) -> String {
@@ -25,6 +25,16 @@ pub fn signature(cause: Cause, symptom: &str) -> String {
         _ => "set-up error",
     };
     head(&one_line(&format!("{class}: {}", secrets::mask(symptom))), SIGNATURE_CHARS_MAX)
+}
+
+/// Returns the symptom of an anomaly whose data is lost.
+pub fn with_loss(anomaly: &str) -> String {
+    format!("{anomaly}{LOST}")
+}
+
+/// Returns the signature without what [`with_loss`] has added, if it is that of a loss.
+pub fn without_loss(signature: &str) -> Option<&str> {
+    signature.strip_suffix(LOST)
 }
 
 /// Like [`normalize`], and also masks quoted strings and collections as most languages print them.

@@ -107,7 +107,7 @@ fn jepsen_outcome(verdict: Option<&str>) -> RunOutcome {
 
 fn result(run: &RunDir) -> anyhow::Result<RunResult> {
     match run.state()? {
-        RunState::Judged(summary) => Ok(RunResult::of(&summary).named()),
+        RunState::Judged(result) => Ok(result.named()),
         RunState::Running => bail!("run {} is still in progress\nhint: wait for it", run.name()),
         RunState::Interrupted => {
             bail!("run {} has no verdict\nhint: `ordeal list` shows the runs that have one", run.name())

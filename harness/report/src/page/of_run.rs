@@ -43,7 +43,7 @@ pub fn html_filtered(of: &Concluded, filter: &dyn Fn(String) -> String) -> Strin
 
 /// Writes the sections of a run's page, from top to bottom.
 fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> String) -> String {
-    let result = RunResult::of(&of.summary).diagnosed().named();
+    let result = of.result.clone().diagnosed().named();
     let RunResult { dir, summary, coverage, .. } = &result;
     let names = dir.names();
     let named_events = named_events(&names, &of.events);
@@ -108,7 +108,9 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
             guarantees(pane, &of.history, &of.report, &summary.anomalies, summary.anomalies_count);
         });
     }
-    pane(panes, "stopped", "Stopped", |pane| stopped::section(pane, summary.stopped.as_ref(), &of.kept));
+    pane(panes, "stopped", "Stopped", |pane| {
+        stopped::section(pane, summary.stopped.as_ref(), &of.saved_files)
+    });
     drawings(&mut page, data, drawn.isolation.as_ref(), explorer);
     page + END
 }
@@ -203,8 +205,8 @@ fn speed_factor(result: &RunResult) -> Option<u32> {
 
 /// Returns a warning if the history's file has fewer operations than the run had when it was checked.
 fn missing_operations(run: &Concluded) -> Option<String> {
-    let found = run.figures.operations.completed;
-    let checked = run.summary.operations.completed;
+    let found = run.metrics.operations.completed;
+    let checked = run.result.summary.operations.completed;
     if found >= checked {
         return None;
     }

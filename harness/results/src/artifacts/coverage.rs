@@ -224,6 +224,11 @@ pub struct Weakness {
     pub hint: String,
 }
 
+impl Weakness {
+    /// The kind of a run in which few operations completed.
+    pub const FEW_OPERATIONS: &str = "few-operations";
+}
+
 impl AuditCounts {
     fn describe(&self) -> String {
         let AuditCounts { values, suspected, refuted, crash_states, crash_states_restarted, .. } = self;

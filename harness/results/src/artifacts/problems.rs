@@ -1,14 +1,14 @@
-//! `problems.json`: the typed problems of a run. The released `findings` of its summary are derived from them.
+//! `problems.json`: the typed problems of a run. The `findings` of its summary are derived from them.
 
 use ordeal_output::exit::Cause;
-use ordeal_output::problem::signature::{LOST, normalize, without_values};
+use ordeal_output::problem::signature::{normalize, with_loss, without_values};
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_system::external::commands;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
 use super::workload::WorkloadRecord;
-use super::{AnomalyRecord, Effect, Finding, RunDir, RunVerdict, StoreError, Summary};
+use super::{AnomalyRecord, Effect, Finding, RunDir, RunResult, RunVerdict, StoreError, Summary};
 
 const FILE: &str = "problems.json";
 const VERSION: u32 = 1;
@@ -19,16 +19,17 @@ struct Stored {
     problems: Vec<Problem>,
 }
 
-impl Summary {
+impl RunResult {
     /// Derives the findings and the exit code from these problems, and stores them. Nothing else sets the two.
     pub fn set_problems(&mut self, mut problems: Vec<Problem>) -> Result<(), StoreError> {
         problems.sort_by_key(|problem| problem.cause.rank());
-        self.findings = problems.iter().map(Finding::of).collect();
-        self.exit = self.findings.first().map_or(0, |first| first.code);
+        self.summary.findings = problems.iter().map(Finding::of).collect();
+        self.summary.exit = self.summary.findings.first().map_or(0, |first| first.code);
+        self.problems.clone_from(&problems);
         if problems.is_empty() {
             return Ok(());
         }
-        write_json(&self.run_dir().path().join(FILE), &Stored { version: VERSION, problems })
+        write_json(&self.dir.path().join(FILE), &Stored { version: VERSION, problems })
     }
 }
 
@@ -39,9 +40,9 @@ impl Finding {
 }
 
 impl RunDir {
-    /// Reads the problems behind the findings of a summary. Those of an earlier release, or of a summary that a program
-    /// has changed, are rebuilt as far as its fields allow.
-    pub fn read_problems(&self, summary: &Summary) -> Vec<Problem> {
+    /// Reads the problems behind the findings of a summary. If the run has not stored them, or its summary was
+    /// edited, they are rebuilt as far as its fields allow.
+    pub(super) fn read_problems(&self, summary: &Summary) -> Vec<Problem> {
         if let Ok(Stored { version: VERSION, problems }) = read_json(&self.path().join(FILE))
             && problems.iter().map(Finding::of).eq(summary.findings.iter().cloned())
         {
@@ -76,8 +77,8 @@ pub fn anomaly_problem(
     let Some(anomaly) = anomaly else { return problem };
     problem.name.clone_from(&anomaly.kind);
     problem.at_ns = Some(anomaly.at_ns);
-    let loss = if effect == Some(Effect::Lost) { LOST } else { "" };
-    let problem = problem.with_symptom(&format!("{}{loss}", anomaly.kind));
+    let symptom = if effect == Some(Effect::Lost) { with_loss(&anomaly.kind) } else { anomaly.kind.clone() };
+    let problem = problem.with_symptom(&symptom);
     // A workload's own checker names no anomaly, so its reason is the symptom.
     let own = workload.and_then(|record| record.result.as_ref()?.own.as_ref());
     let reason = own.filter(|own| own.valid == Some(false)).map(|own| without_values(own.reason()));

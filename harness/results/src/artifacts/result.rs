@@ -1,13 +1,13 @@
 //! The one result of a run, from which its last line, its JSON, its report and its nightly groups follow.
 //!
-//! A released [`Summary`] cannot gain fields, so later facts are in files beside it. [`RunResult`] reads them all once.
+//! It is stored as a [`Summary`] and the files beside it, which [`RunResult::load`] reads once.
 //! The history is only one of the things that a run checks, so its verdict is not the run's.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use ordeal_output::exit::Cause;
-use ordeal_output::problem::signature::{LOST, signature};
+use ordeal_output::problem::signature::{signature, without_loss};
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::{FaultKind, KindSet};
 use serde::Serialize;
@@ -25,7 +25,7 @@ pub struct RunResult {
     pub summary: Summary,
     /// The most serious first.
     pub problems: Vec<Problem>,
-    /// Scenarios and runs of the first release have none.
+    /// Scenarios and some stored runs have none.
     pub coverage: Option<Coverage>,
     pub workload: Option<WorkloadRecord>,
     pub diagnosis: Option<Diagnosis>,
@@ -83,13 +83,13 @@ impl RunResult {
     /// Returns a count for each kind that was verified.
     pub fn verified_faults(&self) -> Vec<KindCount> {
         let mut counts = Vec::new();
-        for released in &self.summary.faults {
+        for total in &self.summary.faults {
             // The summary counts other kinds with their base kind. Scenarios and older runs have only that number.
             let base = counts.len();
-            counts.push(KindCount { kind: released.kind, verified: released.verified });
+            counts.push(KindCount { kind: total.kind, verified: total.verified });
             let Some(coverage) = &self.coverage else { continue };
             for kind in KindSet::all().iter() {
-                if kind.category() == released.kind
+                if kind.category() == total.kind
                     && !kind.is_base()
                     && let Some(&verified) = coverage.faults.get(kind.name())
                 {
@@ -103,14 +103,11 @@ impl RunResult {
     }
 
     /// Completes a summary from the directory that it names.
-    pub fn of(summary: &Summary) -> RunResult {
-        RunResult::read(summary.run_dir(), summary)
-    }
-
-    pub(super) fn read(dir: RunDir, summary: &Summary) -> RunResult {
+    pub fn load(summary: Summary) -> RunResult {
+        let dir = summary.run_dir();
         RunResult {
-            summary: summary.clone(),
-            problems: dir.read_problems(summary),
+            problems: dir.read_problems(&summary),
+            summary,
             coverage: dir.read_coverage(),
             workload: dir.read_workload().ok().flatten(),
             diagnosis: dir.read_diagnosis(),
@@ -220,7 +217,7 @@ impl RunResult {
             (Some(Cause::Cluster), _) => false,
             (Some(cause @ Cause::NotLinearizable), Some(diagnosis)) => {
                 let mut kinds = diagnosis.counts.keys().chain(&diagnosis.kinds);
-                (group.ends_with(LOST) && diagnosis.effect == Some(Effect::Lost))
+                (without_loss(group).is_some() && diagnosis.effect == Some(Effect::Lost))
                     || kinds.any(|kind| signature(cause, kind) == group)
             }
             _ => true,
@@ -255,7 +252,7 @@ impl RunResult {
         }
     }
 
-    /// Returns the released field `sentence` without the verdict with which it may start.
+    /// Returns the field `sentence` without the verdict with which it may start.
     fn history_sentence(&self) -> &str {
         let verdict = self.verdict_name();
         let word = verdict.split(',').next().unwrap_or_default();
@@ -267,18 +264,6 @@ impl RunResult {
 }
 
 impl Summary {
-    /// Returns the result of the run as a whole.
-    #[must_use]
-    pub fn outcome(&self) -> RunOutcome {
-        RunResult::of(self).outcome()
-    }
-
-    /// Returns the reasons why a run that passed tested little.
-    #[must_use]
-    pub fn weaknesses(&self) -> Vec<Weakness> {
-        RunResult::of(self).weaknesses().to_vec()
-    }
-
     /// The directory in which the run was recorded.
     pub fn run_dir(&self) -> RunDir {
         RunDir::new(self.dir.clone().into())

@@ -36,14 +36,14 @@ pub struct RunDir {
 }
 
 /// The state of a run.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub enum RunState {
     /// The run is in progress.
     Running,
     /// The harness exited before it reached a verdict.
     Interrupted,
     /// The run has a verdict.
-    Judged(Box<Summary>),
+    Judged(Box<RunResult>),
 }
 
 impl RunDir {
@@ -219,10 +219,10 @@ impl RunDir {
     pub fn state(&self) -> Result<RunState, StoreError> {
         let verdict = self.path.join(VERDICT);
         if verdict.exists() {
-            let mut summary: Box<Summary> = read_json(&verdict)?;
+            let mut summary: Summary = read_json(&verdict)?;
             // The rest of the result is read through this path.
             summary.dir = self.path.display().to_string();
-            return Ok(RunState::Judged(summary));
+            return Ok(RunState::Judged(Box::new(RunResult::load(summary))));
         }
         // A live run holds the lock on its event log.
         let alive = File::open(self.events())
@@ -241,8 +241,8 @@ impl RunDir {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn write_summary(&self, summary: &Summary) -> Result<(), StoreError> {
-        write_json(&self.path.join(VERDICT), &RunResult::read(self.clone(), summary).json())
+    pub fn write_result(&self, result: &RunResult) -> Result<(), StoreError> {
+        write_json(&self.path.join(VERDICT), &result.json())
     }
 
     pub fn observations(&self) -> PathBuf {

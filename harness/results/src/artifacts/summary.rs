@@ -1,4 +1,4 @@
-//! The result of a run: `verdict.json` and the output of `ordeal run --json`.
+//! The main part of the result of a run, as in `verdict.json` and the output of `ordeal run --json`.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use super::{Availability, Measure, Stop, WireCounts};
 /// The version of `verdict.json` and of `--json`.
 pub const SUMMARY_VERSION: u32 = 1;
 
-/// The result of a run.
+/// The verdict and the metrics of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     /// [`SUMMARY_VERSION`].
@@ -20,7 +20,7 @@ pub struct Summary {
     pub run: String,
     /// Its directory.
     pub dir: String,
-    /// The verdict on the history. [`Summary::outcome`] has that of the whole run.
+    /// The verdict on the history. The exit code has that of the whole run.
     pub verdict: RunVerdict,
     /// The verdict in a sentence.
     pub sentence: String,

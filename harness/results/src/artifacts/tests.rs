@@ -79,9 +79,9 @@ fn a_run_without_a_verdict_is_running_or_interrupted() {
     let dir = tempfile::tempdir().unwrap();
     let run = Store::prepare(dir.path()).unwrap().create_run(start_time(), 1).unwrap();
     let log = EventLog::create(&run.events()).unwrap();
-    assert_eq!(run.state().unwrap(), RunState::Running);
+    assert!(matches!(run.state().unwrap(), RunState::Running));
     drop(log);
-    assert_eq!(run.state().unwrap(), RunState::Interrupted);
+    assert!(matches!(run.state().unwrap(), RunState::Interrupted));
     fs::write(run.path().join("verdict.json"), "{}").unwrap();
     assert!(matches!(run.state(), Err(StoreError::Damaged { .. })));
 }

@@ -35,8 +35,10 @@ pub struct RunStats {
 /// The facts about a run that its files do not hold.
 #[derive(Debug, Default)]
 pub struct RunFacts {
-    /// The reasons for failure found so far.
-    pub causes: Vec<(Cause, String)>,
+    /// The problems found so far.
+    pub problems: Vec<Problem>,
+    /// Whether the workload has run to its end. Its history is then judged whatever else has failed, such as a node.
+    pub is_workload_complete: bool,
     /// The name of the system under test.
     pub system: String,
     /// The network backend.
@@ -58,7 +60,7 @@ pub struct RunFacts {
 /// Everything that a report shows.
 pub struct Concluded {
     /// The result.
-    pub summary: Summary,
+    pub result: RunResult,
     /// The plan.
     pub plan: Plan,
     /// The history of the clients.
@@ -66,11 +68,11 @@ pub struct Concluded {
     /// The event log.
     pub events: Vec<Event>,
     /// Throughput and latency.
-    pub figures: Metrics,
+    pub metrics: Metrics,
     /// The checker's report.
     pub report: Report,
     /// The nodes' diagnostics, if the run was stopped at a violation.
-    pub kept: Vec<SavedFile>,
+    pub saved_files: Vec<SavedFile>,
     /// The packets around the most relevant time, if any were recorded.
     pub packets: Option<Window>,
 }
@@ -102,24 +104,12 @@ fn relevant_packets(dir: &RunDir, summary: &Summary, events: &[Event]) -> Option
 /// If a file of the run is missing or damaged.
 pub fn conclude(
     dir: &RunDir,
-    facts: RunFacts,
-    budget: &Budget,
-    progress: &(dyn Fn(Progress) + Sync),
-) -> anyhow::Result<Concluded> {
-    conclude_run(dir, facts, Vec::new(), false, budget, progress)
-}
-
-/// Like [`conclude`], with the `problems` found so far. If the workload `is_complete`, its history is judged whatever
-/// else has failed, such as a node.
-pub fn conclude_run(
-    dir: &RunDir,
     mut facts: RunFacts,
-    mut problems: Vec<Problem>,
-    is_complete: bool,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
+    let mut problems = std::mem::take(&mut facts.problems);
     let mut check = check_run(dir, &spans(&events), budget, true, progress)?;
     add_kept_promise(dir, &mut check, &spans(&events), budget);
     let warnings = detailed_warnings(dir, &events);
@@ -130,7 +120,6 @@ pub fn conclude_run(
     {
         problems.push(Problem::new(ProblemKind::Undecided, cut.sentence()));
     }
-    problems.extend(facts.causes.drain(..).map(|(cause, text)| Problem::of(cause, text)));
     // A full disk must not hide a finding.
     let workload_error = check.record.as_ref().and_then(|record| dir.write_workload(record).err());
     let results_error = check.results.as_ref().and_then(|results| dir.write_results(results).err());
@@ -138,7 +127,8 @@ pub fn conclude_run(
     let errors = [workload_error.map(text), check.error.clone(), results_error.map(text)];
     problems.extend(errors.into_iter().flatten().map(|error| Problem::new(ProblemKind::SetUp, error)));
     // A test that ended early has not checked enough to be valid.
-    let has_ended_early = has(&problems, Cause::SetUp) || (!is_complete && !problems.is_empty());
+    let has_ended_early =
+        has(&problems, Cause::SetUp) || (!facts.is_workload_complete && !problems.is_empty());
     facts.broke_off |= check.needs_whole_run && has_ended_early;
     if !facts.broke_off {
         problems.extend(check.problems.iter().cloned());
@@ -166,8 +156,6 @@ pub fn conclude_run(
         summary.warnings = run_warnings(checked, &required, &events, &summary.faults, &kinds);
     }
     summary.warnings.splice(..0, warnings.iter().map(Warning::sentence));
-    // Without the file, the problems are rebuilt from the findings.
-    let _ = summary.set_problems(problems);
     summary.availability = unavailability.map(Availability::of);
     if summary.availability.as_ref().is_some_and(|availability| availability.faults_count > 0)
         && let Some(split) = split::of_run(dir, &checked.history, &events, plan.settings.shards)
@@ -175,11 +163,18 @@ pub fn conclude_run(
         // Without the file, only the metrics of all operations are shown.
         let _ = dir.write_split_availability(&split);
     }
-    // Without the file, the diagnosis is computed when it is needed.
-    let _ = diagnosis::of_run(&RunResult::of(&summary), Some(&check)).map(|it| dir.write_diagnosis(&it));
-    let (history, report, kept) = (check.checked.history, check.checked.report, stop::saved_files(dir));
-    let packets = relevant_packets(dir, &summary, &events);
-    Ok(Concluded { summary, plan, history, events, figures: run_metrics, report, kept, packets })
+    let mut result = RunResult::load(summary);
+    // Without the file, the problems are rebuilt from the findings.
+    let _ = result.set_problems(problems);
+    if let Some(diagnosis) = diagnosis::of_run(&result, Some(&check)) {
+        // Without the file, the diagnosis is computed when it is needed.
+        let _ = dir.write_diagnosis(&diagnosis);
+        result.diagnosis = Some(diagnosis);
+    }
+    let HistoryCheck { history, report, .. } = check.checked;
+    let saved_files = stop::saved_files(dir);
+    let packets = relevant_packets(dir, &result.summary, &events);
+    Ok(Concluded { result, plan, history, events, metrics: run_metrics, report, saved_files, packets })
 }
 
 /// Loads a finished run. The history is checked again for the linearizations and counterexamples that the
@@ -187,23 +182,23 @@ pub fn conclude_run(
 ///
 /// # Errors
 /// If a file of the run is missing or damaged.
-pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
+pub fn reload(mut result: RunResult) -> anyhow::Result<Concluded> {
+    let dir = &result.dir.clone();
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
     let HistoryCheck { history, report, .. } =
         check_run(dir, &[], &Budget::default(), false, &|_| {})?.checked;
-    // The caller may have read the summary from another place.
-    summary.dir = dir.path().display().to_string();
     let run_metrics = metrics(&history, window(&events, &history));
-    summary.availability = unavailability(&plan, &events, &*requests(dir, &history)?).map(Availability::of);
-    let packets = relevant_packets(dir, &summary, &events);
+    result.summary.availability =
+        unavailability(&plan, &events, &*requests(dir, &history)?).map(Availability::of);
+    let packets = relevant_packets(dir, &result.summary, &events);
     Ok(Concluded {
-        summary,
+        result,
         plan,
         history,
         events,
-        figures: run_metrics,
+        metrics: run_metrics,
         report,
-        kept: stop::saved_files(dir),
+        saved_files: stop::saved_files(dir),
         packets,
     })
 }

@@ -11,8 +11,7 @@ use super::log_clues::Search;
 use super::mentions::Subject;
 use super::workload::{RunCheck, check_run};
 use crate::artifacts::{
-    DIAGNOSIS_VERSION, Diagnosis, Effect, Incident, IncidentKind, RunDir, RunResult, RunVerdict, Summary,
-    spans,
+    DIAGNOSIS_VERSION, Diagnosis, Effect, Incident, IncidentKind, RunDir, RunResult, RunVerdict, spans,
 };
 
 const INCIDENTS_MAX: usize = 8;
@@ -22,12 +21,6 @@ const WINDOW_NS_MIN: u64 = 1_000_000_000;
 const BEFORE_FAILURE_NS: u64 = 5_000_000_000;
 /// A line may arrive a little after the reply that it explains.
 const LOG_DELAY_NS: u64 = 20_000_000;
-
-/// Returns the diagnosis of a run that has a violation or a crash. That of an earlier release is computed now.
-#[must_use]
-pub fn diagnosis(summary: &Summary) -> Option<Diagnosis> {
-    RunResult::of(summary).diagnosed().diagnosis
-}
 
 impl RunResult {
     /// Gives a run with a violation or a crash its diagnosis, even if it has stored none. Other runs have none.

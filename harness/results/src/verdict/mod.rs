@@ -39,8 +39,7 @@ pub mod workload;
 
 pub use self::availability::RequestLog;
 pub use self::check::{anomalies, full_stop, run_verdict};
-pub use self::conclude::{Concluded, RunFacts, RunStats, conclude, conclude_run, packets_around, reload};
-pub use self::diagnosis::diagnosis;
+pub use self::conclude::{Concluded, RunFacts, RunStats, conclude, packets_around, reload};
 pub use self::failing::{Failing, failing};
 pub use self::guarantees::describe_guarantees;
 pub use self::history_check::{HistoryCheck, check_file, check_history};

@@ -38,7 +38,7 @@ pub(super) fn count_stalls(coverage: &mut Coverage, run: &Concluded) {
     }
     let times = Times::of(&run.history);
     let only_role = NodeRole::default();
-    for stall in run.summary.run_dir().read_stalls() {
+    for stall in run.result.summary.run_dir().read_stalls() {
         let Ok(node) = stall.node.parse() else { continue };
         let role = coverage.roles.iter().find(|role| role.nodes.contains(&node)).unwrap_or(&only_role);
         let cell = coverage.by_role.cell_mut(role, FaultKind::Stalls.name());

@@ -11,7 +11,7 @@ use ordeal_output::problem::{Problem, ProblemKind};
 use super::full_stop;
 use super::weak::weakness;
 use crate::artifacts::{
-    Coverage, Event, FaultSpan, RunVerdict, SpeedRecord, StoreError, Summary, Weakness, spans,
+    Coverage, Event, FaultSpan, RunResult, RunVerdict, SpeedRecord, StoreError, Weakness, spans,
 };
 
 /// The shortest real failover that a suggestion leads to. Below it, scheduling delays begin to cause elections.
@@ -59,20 +59,20 @@ pub fn is_liveness_only(problems: &[Problem]) -> bool {
 }
 
 /// Makes the verdict unknown if the run only missed deadlines, and did not at speed 1.
-pub fn reconsider(summary: &mut Summary, speed: &SpeedRecord) -> Result<(), StoreError> {
+pub fn reconsider(result: &mut RunResult, speed: &SpeedRecord) -> Result<(), StoreError> {
     if !speed.is_unconfirmed() {
         return Ok(());
     }
-    let mut problems = summary.run_dir().read_problems(summary);
+    let mut problems = result.problems.clone();
     let is_partial = speed.replay.is_some_and(|replay| replay.is_partial());
     let doubt = if is_partial { "and not confirmed" } else { "but not" };
     for problem in problems.iter_mut().filter(|problem| problem.is_bug()) {
         let text = format!("at speed {}, {doubt} at speed 1: {}", speed.factor, problem.text);
         *problem = Problem::new(ProblemKind::Undecided, text);
     }
-    summary.verdict = RunVerdict::NotJudged;
-    summary.sentence = problems.first().map(|first| full_stop(&first.text)).unwrap_or_default();
-    summary.set_problems(problems)
+    result.summary.verdict = RunVerdict::NotJudged;
+    result.summary.sentence = problems.first().map(|first| full_stop(&first.text)).unwrap_or_default();
+    result.set_problems(problems)
 }
 
 /// Returns the time of the first fault or crash, or else the end of the load.
@@ -164,16 +164,15 @@ mod tests {
             let problems = Vec::from_iter(kinds.iter().map(|kind| Problem::new(*kind, "n1 is stuck")));
             let liveness_only = is_liveness_only(&problems);
             let replay = Some(RealTimeReplay { result, ..RealTimeReplay::default() });
-            let mut summary = summary(dir.path());
-            summary.set_problems(problems).unwrap();
-            reconsider(&mut summary, &SpeedRecord { factor: 10, too_high: None, liveness_only, replay })
-                .unwrap();
-            assert_eq!((summary.exit, summary.outcome().exit), (expected, expected), "{kinds:?}, {result:?}");
-            assert_eq!(summary.outcome().title == "unknown", expected == 11);
+            let mut run = RunResult::load(summary(dir.path()));
+            run.set_problems(problems).unwrap();
+            reconsider(&mut run, &SpeedRecord { factor: 10, too_high: None, liveness_only, replay }).unwrap();
+            assert_eq!((run.summary.exit, run.outcome().exit), (expected, expected), "{kinds:?}, {result:?}");
+            assert_eq!(run.outcome().title == "unknown", expected == 11);
         }
     }
 
-    fn summary(dir: &std::path::Path) -> Summary {
+    fn summary(dir: &std::path::Path) -> crate::artifacts::Summary {
         let summary = serde_json::json!({
             "version": 1, "run": "", "dir": dir, "verdict": "valid", "sentence": "", "exit": 0,
             "findings": [], "system": "", "lab_reason": "",

@@ -17,6 +17,19 @@ const COMPLETED_MIN: usize = 100;
 /// The skipped faults that a weakness names, so that it fits a few lines. The coverage has all.
 const SKIPPED_NAMED_MAX: usize = 3;
 const NO_FAULTS: &str = "no-faults";
+/// The weaknesses for which more time is a remedy.
+const LACKS_TIME: [&str; 10] = [
+    Weakness::FEW_OPERATIONS,
+    "idle-faults",
+    "missing-episodes",
+    "missing-faults",
+    "no-failover",
+    "short-episodes",
+    "spared-roles",
+    "unfinished-commands",
+    "unreached-episodes",
+    "unreached-states",
+];
 
 /// The coverage that a run was meant to have.
 pub struct Expected {
@@ -46,16 +59,22 @@ pub struct ExpectedStates {
 pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Vec<Weakness> {
     let time = &match has_drawn_episodes(run) && !expected.is_time_auto {
         true => "--time auto".to_owned(),
-        false => format!("--time {}s", (3 * run.summary.settings.time_ms).min(TIME_MS_MAX).div_ceil(1_000)),
+        false => {
+            format!("--time {}s", (3 * run.result.summary.settings.time_ms).min(TIME_MS_MAX).div_ceil(1_000))
+        }
     };
     let failover = no_failover(coverage, run, time).filter(|_| expected.fails_over);
-    let operations =
-        few_operations(run.summary.operations, &run.summary.settings, coverage.lowest_rate, time);
+    let operations = few_operations(
+        run.result.summary.operations,
+        &run.result.summary.settings,
+        coverage.lowest_rate,
+        time,
+    );
     [
         coverage.speed.as_ref().and_then(|speed| speed.too_high.clone()),
         failover,
         skipped_faults(coverage),
-        missing_faults(coverage, expected, &run.summary, time),
+        missing_faults(coverage, expected, &run.result.summary, time),
         super::roles::spared_roles(coverage, time),
         super::roles::idle_faults(coverage, run, time),
         unreached_episodes(coverage, expected, time),
@@ -63,17 +82,17 @@ pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> 
         unfired_triggers(coverage),
         super::stalls::missing_stalls(coverage),
         unconfirmed_restart(coverage),
-        unchecked_recovery(coverage, &run.summary),
+        unchecked_recovery(coverage, &run.result.summary),
         short_episodes(coverage, time),
         missing_episodes(coverage, run, time).filter(|_| expected.is_time_auto),
         // The speed of commands is their own.
         operations.filter(|_| coverage.commands.is_none()),
         unfinished_commands(coverage, time),
         early_commands(coverage),
-        no_victim(coverage, &run.summary),
+        no_victim(coverage, &run.result.summary),
         unreadable_assertions(coverage),
         incomplete_assertions(coverage),
-        super::require::unmeasured(coverage, &run.summary),
+        super::require::unmeasured(coverage, &run.result.summary),
         closed_client_port(coverage),
     ]
     .into_iter()
@@ -83,22 +102,26 @@ pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> 
 
 /// Returns advice for a run that passed with few episodes, unless its weaknesses give the same.
 pub fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<String> {
-    let is_new = coverage.weak.iter().all(|it| !it.hint.contains("--time auto") && it.kind != NO_FAULTS);
+    let is_new =
+        coverage.weak.iter().all(|it| !LACKS_TIME.contains(&it.kind.as_str()) && it.kind != NO_FAULTS);
     (has_tested_little(coverage, run) && is_new && has_drawn_episodes(run) && !expected.is_time_auto)
         .then(|| "try --time auto, which gives every episode a turn".to_owned())
 }
 
 /// Returns a higher speed for a run that passed with few episodes or is weak, if it waited for timers.
 pub fn speed_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<u32> {
-    if expected.keeps_real_time || !has_tested_little(coverage, run) || run.summary.run_dir().is_routed() {
+    if expected.keeps_real_time
+        || !has_tested_little(coverage, run)
+        || run.result.summary.run_dir().is_routed()
+    {
         return None;
     }
     // A higher speed would leave even more outcomes unknown.
-    let Operations { completed, unknown, .. } = run.summary.operations;
+    let Operations { completed, unknown, .. } = run.result.summary.operations;
     if unknown > completed {
         return None;
     }
-    super::speed::suggested(coverage, run.summary.clients_ms)
+    super::speed::suggested(coverage, run.result.summary.clients_ms)
 }
 
 fn has_tested_little(coverage: &Coverage, run: &Concluded) -> bool {
@@ -305,8 +328,9 @@ fn few_operations(
             format!("{time}, or fewer kinds in --faults")
         }
     };
-    is_few
-        .then(|| weakness("few-operations", format!("only {completed} of {sent} operations completed"), hint))
+    is_few.then(|| {
+        weakness(Weakness::FEW_OPERATIONS, format!("only {completed} of {sent} operations completed"), hint)
+    })
 }
 
 pub(super) fn weakness(kind: &str, reason: impl Into<String>, hint: impl Into<String>) -> Weakness {

@@ -29,7 +29,7 @@ use ordeal_output::progress::Screen;
 use ordeal_output::secrets;
 use ordeal_plan::entry::kinds_of;
 use ordeal_plan::{Entry, Fault, KindSet, LeftOut, Options, Plan, Settings};
-use ordeal_results::artifacts::Summary;
+use ordeal_results::artifacts::RunResult;
 use ordeal_results::artifacts::require::Requirement;
 
 pub use self::adapter::{Adapter, Target};
@@ -130,7 +130,7 @@ impl TestSpec {
     }
 
     /// Runs the test in this process.
-    pub fn run(&self, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
+    pub fn run(&self, choice: Choice, screen: &Screen) -> anyhow::Result<RunResult> {
         crate::execute_here(self, choice, screen)
     }
 

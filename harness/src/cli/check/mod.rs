@@ -25,7 +25,6 @@ use ordeal_report::diagnosis;
 use ordeal_report::text::availability_by_kind;
 use ordeal_results::artifacts::fault_log::LoggedKinds;
 use ordeal_results::artifacts::require::Requirement;
-use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{
     AnomalyRecord, Availability, Diagnosis, Event, RunDir, RunState, RunVerdict, Store, StoreError,
     named_diagnosis,
@@ -329,12 +328,12 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
         checked.warnings.extend(required.untested);
     }
     // A violated invariant of the nodes does not show in the history.
-    if let Some(Ok(RunState::Judged(summary))) = run.map(RunDir::state)
-        && summary.verdict == RunVerdict::Unsafe
+    if let Some(Ok(RunState::Judged(result))) = run.map(RunDir::state)
+        && result.summary.verdict == RunVerdict::Unsafe
         && checked.verdict != RunVerdict::NotLinearizable
     {
         (checked.verdict, checked.sentence) =
-            (summary.verdict, format!("{}: {}", summary.verdict, summary.sentence));
+            (result.summary.verdict, format!("{}: {}", result.summary.verdict, result.summary.sentence));
         checked.isolation = None;
         checked.diagnosis = run.and_then(RunDir::read_diagnosis);
     }
@@ -453,11 +452,11 @@ impl Checked {
         let mut sentence = full_stop(rest);
         // The run's own result knows which words are Ordeal's, and so can name the nodes in them.
         // Its first sentence identifies the anomaly. An earlier release worded those on the faults differently.
-        if let Some(Ok(RunState::Judged(mut summary))) = self.run.as_ref().map(RunDir::state)
-            && summary.sentence.split(". ").next() == sentence.split(". ").next()
+        if let Some(Ok(RunState::Judged(mut result))) = self.run.as_ref().map(RunDir::state)
+            && result.summary.sentence.split(". ").next() == sentence.split(". ").next()
         {
-            summary.sentence = sentence;
-            sentence = RunResult::of(&summary).named().summary.sentence;
+            result.summary.sentence = sentence;
+            sentence = result.named().summary.sentence;
         }
         printable(&format!("{verdict}: {sentence}"))
     }

@@ -11,7 +11,6 @@ use ordeal_report::errors::ErrorCount;
 use ordeal_report::filter::Filter;
 use ordeal_report::listing::Listing;
 use ordeal_report::text;
-use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, named_events, spans};
 use ordeal_results::verdict::workload::recorded;
 use ordeal_results::verdict::{metrics, window};
@@ -115,9 +114,9 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     // A harness that was killed very early never created the file.
     let events = if run.events().exists() { run.read_events().map_err(input_error)? } else { Vec::new() };
     let state = match state {
-        RunState::Judged(summary) if args.json => return print_json(&RunResult::of(&summary).json(), 0),
-        RunState::Judged(summary) => {
-            let text = format!("{}\n{}{}", head(&run, &plan, &events), errors(&run), text::result(&summary));
+        RunState::Judged(result) if args.json => return print_json(&result.json(), 0),
+        RunState::Judged(result) => {
+            let text = format!("{}\n{}{}", head(&run, &plan, &events), errors(&run), text::result(&result));
             return print(&text, 0);
         }
         RunState::Running => "running, no verdict yet",

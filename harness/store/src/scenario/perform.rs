@@ -20,7 +20,7 @@ use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_output::progress::Screen;
 use ordeal_plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadName};
 use ordeal_results::artifacts::fault_log::FaultLog;
-use ordeal_results::artifacts::{Summary, WireCounts};
+use ordeal_results::artifacts::{RunResult, WireCounts};
 use ordeal_results::verdict::RunFacts;
 use ordeal_run::session::Session;
 use ordeal_system::System;
@@ -64,7 +64,7 @@ struct Driver<'a> {
 ///
 /// # Errors
 /// If the run directory cannot be created. Later failures are part of the summary.
-pub fn perform(scenario: &Scenario, context: &ScenarioContext<'_>) -> anyhow::Result<Summary> {
+pub fn perform(scenario: &Scenario, context: &ScenarioContext<'_>) -> anyhow::Result<RunResult> {
     let (name, settings) = (Some(scenario.name.to_owned()), settings(scenario, context.seed));
     let plan = Plan { version: PLAN_VERSION, scenario: name, settings, entries: Vec::new() };
     let system = Arc::clone(&context.system);
@@ -78,7 +78,7 @@ pub fn perform(scenario: &Scenario, context: &ScenarioContext<'_>) -> anyhow::Re
     };
     driver.session.report_error(driver.drive(&mut facts));
     let missed = facts.measures.iter().filter(|measure| !measure.holds());
-    facts.causes.extend(missed.map(|measure| (Cause::Requirement, measure.to_string())));
+    facts.problems.extend(missed.map(|measure| Problem::of(Cause::Requirement, measure.to_string())));
     driver.session.conclude(facts, None, &context.budget)
 }
 
@@ -182,7 +182,7 @@ impl Driver<'_> {
             }
         };
         facts.measures = std::mem::take(&mut testbed.measures);
-        facts.causes.append(&mut testbed.findings);
+        facts.problems.extend(testbed.findings.drain(..).map(|(cause, text)| Problem::of(cause, text)));
         for violation in &monitor.invariants().broken {
             self.session.report(Problem::new(ProblemKind::Invariant, violation));
         }
@@ -190,7 +190,10 @@ impl Driver<'_> {
             Ok(traffic) => {
                 facts.wire = Some(WireCounts::of(&traffic));
                 if ended.is_ok() {
-                    facts.causes.extend(without_effect(testbed.requested, &traffic));
+                    let ineffective = without_effect(testbed.requested, &traffic);
+                    facts
+                        .problems
+                        .extend(ineffective.into_iter().map(|(cause, text)| Problem::of(cause, text)));
                 }
             }
             Err(error) => self.session.report_error(Err(error)),
