@@ -406,7 +406,10 @@ fn unconfirmed() {
     let summary = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().result.summary;
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 16), "{summary:#?}");
     assert!(summary.findings[0].what.starts_with("a bug in Ordeal: "), "{:?}", summary.findings);
-    assert!(text::result(&RunResult::load(summary.clone())).contains("a bug in Ordeal: the run was stopped for #0 on "));
+    assert!(
+        text::result(&RunResult::load(summary.clone()))
+            .contains("a bug in Ordeal: the run was stopped for #0 on ")
+    );
 }
 
 fn run_scenario_in(store: &Path, name: &str, bug: Bug) -> Summary {

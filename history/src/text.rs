@@ -1,6 +1,7 @@
 //! Reads text as editors and shells save it: in UTF-8, or in UTF-16 with a byte-order mark.
 //!
-//! A leading byte-order mark is dropped. Line ends are left as they are.
+//! A leading byte-order mark is dropped. In a whole file, each line end becomes `\n`, because TOML would keep a carriage
+//! return in a string that spans lines.
 
 use std::fs;
 use std::io::{self, ErrorKind, Read};
@@ -26,7 +27,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     if text.contains(char::REPLACEMENT_CHARACTER) && str::from_utf8(bytes).is_err() {
         return Err(io::Error::new(ErrorKind::InvalidData, "stream did not contain valid UTF-16"));
     }
-    Ok(text)
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// Transcodes a stream to UTF-8. The first read waits for three bytes, or for the end of the stream.
@@ -50,7 +51,7 @@ mod tests {
     #[test]
     fn every_encoding_gives_the_same_text() {
         // With an odd number of code units before them, some surrogate pairs cross the decoder's buffers.
-        for text in [format!("ab{}é\r\n", "😀".repeat(20_000)), "a".to_owned(), String::new()] {
+        for text in [format!("ab{}é\n", "😀".repeat(20_000)), "a".to_owned(), String::new()] {
             let marked = format!("\u{feff}{text}");
             let little_endian: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big_endian: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -58,6 +59,11 @@ mod tests {
                 assert!(read_bytes(bytes).expect("valid text") == text);
             }
         }
+    }
+
+    #[test]
+    fn every_line_end_gives_the_same_text() {
+        assert_eq!(decode(b"a\r\nb\rc\n\r\n").expect("valid text"), "a\nb\nc\n\n");
     }
 
     #[test]

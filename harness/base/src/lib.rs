@@ -1,6 +1,7 @@
 //! Small tools that every layer of the harness uses. The lab calls them for each packet and file-system call, so
 //! development builds optimize them.
 
+pub mod files;
 pub mod latch;
 pub mod mask;
 pub mod node_id;

@@ -85,7 +85,8 @@ fn words(text: &str) -> impl Iterator<Item = (&str, Option<char>)> {
     })
 }
 
-/// Removes the escape sequences that set a terminal's colours.
+/// Removes the escape sequences that set a terminal's colours. A library would remove all others too, which a log must
+/// still show, and from which stored signatures were derived.
 pub fn without_colours(line: &str) -> String {
     let mut pieces = line.split("\x1b[");
     let mut plain = pieces.next().unwrap_or_default().to_owned();

@@ -1,8 +1,13 @@
-//! Reads the status of a process or a thread from `/proc`.
+//! Reads the status of a process or a thread, and the load of the processors, from `/proc`.
+//!
+//! The crate `procfs` cannot serve here or elsewhere in the lab. It fails on a program or a path whose name is not UTF-8,
+//! and drops the numbers of processors and the timers of sockets.
 
 use std::fmt::Display;
 
 use nix::libc;
+use nix::sched::sched_getaffinity;
+use nix::unistd::Pid;
 
 /// The system calls that create a thread or a process, and can have the effect of `vfork`.
 pub const FORK_CALLS: &[libc::c_long] = &[
@@ -11,6 +16,44 @@ pub const FORK_CALLS: &[libc::c_long] = &[
     #[cfg(target_arch = "x86_64")]
     libc::SYS_vfork,
 ];
+
+/// The times that `/proc/stat` gives for the processors on which this process may run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Ticks {
+    pub processors: u64,
+    pub idle: u64,
+    pub total: u64,
+}
+
+impl Ticks {
+    pub fn read() -> Option<Ticks> {
+        let allowed = sched_getaffinity(Pid::this()).ok()?;
+        let text = std::fs::read_to_string("/proc/stat").ok()?;
+        Some(Ticks::parse(&text, |processor| allowed.is_set(processor).unwrap_or(false)))
+    }
+
+    fn parse(text: &str, is_allowed: impl Fn(usize) -> bool) -> Ticks {
+        let mut ticks = Ticks::default();
+        for line in text.lines() {
+            let mut words = line.split_whitespace();
+            let processor = words.next().and_then(|name| name.strip_prefix("cpu")?.parse().ok());
+            if processor.is_some_and(&is_allowed) {
+                // User, nice, system, idle, iowait, irq, softirq and steal. The later columns are part of those.
+                let times = Vec::from_iter(words.take(8).map(|word| word.parse().unwrap_or(0_u64)));
+                ticks.processors += 1;
+                ticks.idle += times.iter().skip(3).take(2).sum::<u64>();
+                ticks.total += times.iter().sum::<u64>();
+            }
+        }
+        ticks
+    }
+
+    /// Returns the mean number of idle processors since an earlier reading.
+    pub fn idle_cores_since(self, before: Ticks) -> Option<f64> {
+        let total = self.total.checked_sub(before.total).filter(|total| *total > 0)?;
+        Some((self.processors * self.idle.saturating_sub(before.idle)) as f64 / total as f64)
+    }
+}
 
 /// Returns a field of `/proc/PID/status`, or `None` if the process is gone. `pid` may be `self`.
 pub fn status_field(pid: impl Display, name: &str) -> Option<String> {
@@ -43,5 +86,13 @@ mod tests {
         // Rust ignores SIGPIPE, and nothing can ignore SIGKILL.
         assert!(has_signal("self", "SigIgn", Signal::SIGPIPE));
         assert!(!has_signal("self", "SigIgn", Signal::SIGKILL));
+    }
+
+    #[test]
+    fn only_the_allowed_processors_count() {
+        let text = "cpu 9 9 9 9 9\ncpu0 60 0 10 20 5 0 0 5 50 0\ncpu1 0 0 0 100 0 0 0 0 0 0\nintr 7\n";
+        let ticks = Ticks::parse(text, |processor| processor == 0);
+        assert_eq!(ticks.idle_cores_since(Ticks::default()), Some(0.25));
+        assert_eq!(ticks.idle_cores_since(ticks), None);
     }
 }

@@ -216,13 +216,14 @@ pub(super) fn time_or_milliseconds(text: &str) -> Option<u64> {
     with_unit(text).or(text.parse().ok())
 }
 
-/// Accepts six decimals, as the simulator prints them, and truncates to milliseconds.
+/// Parses a number of seconds without a unit, and truncates it to milliseconds.
 fn milliseconds(text: &str) -> Option<u64> {
-    let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
-    let is_part = (1..=6).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
-    let part: u64 = is_part.then(|| format!("{part:0<3}")[..3].parse().ok())??;
-    let whole = if whole.starts_with('+') { None } else { whole.parse::<u64>().ok() };
-    whole?.checked_mul(1_000)?.checked_add(part)
+    if !text.starts_with(|it: char| it.is_ascii_digit())
+        || !text.bytes().all(|it| it.is_ascii_digit() || it == b'.')
+    {
+        return None;
+    }
+    with_unit(&format!("{text}s"))
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ impl fmt::Display for Schedule {
 impl Schedule {
     /// Reads a schedule that Ordeal has stored.
     pub fn load(path: &Path) -> anyhow::Result<Schedule> {
-        let read = || anyhow::Ok(std::fs::read_to_string(path)?.parse()?);
+        let read = || anyhow::Ok(ordeal_history::text::read(path)?.parse()?);
         read().with_context(|| path.display().to_string())
     }
 
@@ -94,7 +94,6 @@ impl Schedule {
     pub fn read(text: &str, system: Option<&Capabilities>) -> Result<Schedule, ScheduleError> {
         let mut parsed = Schedule::default();
         let mut has_only_stops = false;
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         for (number, line) in (1..).zip(text.lines()) {
             let mut words = Words::of(line);
             if words.take("set") {

@@ -414,19 +414,10 @@ fn suggest_keys(missing: &str, keys: &BTreeSet<&str>) -> String {
     }
 }
 
-/// Returns the Levenshtein distance.
+/// Returns the edit distance between the starts of two keys.
 fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().take(COMPARED_CHARS_MAX).collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (at, character) in left.chars().take(COMPARED_CHARS_MAX).enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], at + 1);
-        for (column, found) in right.iter().enumerate() {
-            let changed = diagonal + usize::from(character != *found);
-            diagonal = row[column + 1];
-            row[column + 1] = changed.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[right.len()]
+    let [left, right] = [left, right].map(|key| String::from_iter(key.chars().take(COMPARED_CHARS_MAX)));
+    strsim::levenshtein(&left, &right)
 }
 
 /// Parses a number of MiB, or a size with its unit.

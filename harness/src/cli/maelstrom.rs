@@ -194,7 +194,7 @@ impl TestArgs {
 fn read_nodes(path: &Path) -> anyhow::Result<Vec<String>> {
     const HINT: &str = "hint: --nodes-file takes a file with one name on each line";
     let file = shell_word(&path.to_string_lossy());
-    let text = std::fs::read_to_string(path).map_err(|error| anyhow!("read {file}: {error}\n{HINT}"))?;
+    let text = ordeal_history::text::read(path).map_err(|error| anyhow!("read {file}: {error}\n{HINT}"))?;
     let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
     let names = lines
         .map(|(number, line)| {

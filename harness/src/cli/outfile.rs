@@ -3,7 +3,7 @@
 //! An existing file stays in place until the new one is complete, so a command can replace its own input. If
 //! the output is a pipe, the reader may close it early.
 
-use std::fs::{File, OpenOptions, remove_file, rename};
+use std::fs::{File, OpenOptions, remove_file};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -12,6 +12,7 @@ use anyhow::anyhow;
 use ordeal_output::exit::Cause;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use tempfile::TempPath;
 
 use super::output::ignore_closed_pipe;
 use super::{Failure, set_up_error};
@@ -24,15 +25,12 @@ pub(super) fn write_atomically<T>(
     let write_error =
         |error: io::Error| set_up_error(anyhow!("{}: {error}\nhint: check the path", output.display()));
     let destination = Destination::of(output).map_err(write_error)?;
-    let temp_path = destination.temp_path();
-    remove_on_signal(&temp_path).map_err(write_error)?;
-    let written = write(&temp_path)
-        .and_then(|value| destination.commit(&temp_path).map(|()| value).map_err(write_error));
-    if written.is_err() {
-        // Leave no partial file behind.
-        let _ = remove_file(&temp_path);
-    }
-    written
+    // Dropping it after an error leaves no partial file behind.
+    let partial = destination.create_partial().map_err(write_error)?;
+    remove_on_signal(&partial).map_err(write_error)?;
+    let value = write(&partial)?;
+    destination.commit(partial).map_err(write_error)?;
+    Ok(value)
 }
 
 /// Removes the partial file on SIGINT or SIGTERM.
@@ -74,24 +72,22 @@ impl Destination {
         }
     }
 
-    /// Returns the temporary path: next to a file, so that it can be renamed, and otherwise in the temporary
-    /// directory.
-    fn temp_path(&self) -> PathBuf {
-        let (dir, name) = match self {
-            Destination::File(path) => (path.parent().map(Path::to_owned), path.file_name()),
-            Destination::Stream(_) | Destination::Stdout => (Some(std::env::temp_dir()), None),
+    /// Reserves a temporary path: next to a file, so that it can be renamed, and otherwise in the temporary directory.
+    fn create_partial(&self) -> io::Result<TempPath> {
+        let dir = match self {
+            Destination::File(path) => path.with_file_name(""),
+            Destination::Stream(_) | Destination::Stdout => std::env::temp_dir(),
         };
-        let name = name.unwrap_or("ordeal".as_ref()).to_string_lossy();
-        dir.unwrap_or_default().join(format!(".{name}.{}.part", std::process::id()))
+        // The writers create their file themselves, and refuse one that exists.
+        Ok(tempfile::Builder::new().suffix(".part").make_in(dir, |_| Ok(()))?.into_temp_path())
     }
 
-    fn commit(&self, temp_path: &Path) -> io::Result<()> {
+    fn commit(&self, partial: TempPath) -> io::Result<()> {
         let mut stream: Box<dyn Write> = match self {
-            Destination::File(path) => return rename(temp_path, path),
+            Destination::File(path) => return Ok(partial.persist(path)?),
             Destination::Stream(path) => Box::new(OpenOptions::new().write(true).open(path)?),
             Destination::Stdout => Box::new(io::stdout().lock()),
         };
-        ignore_closed_pipe(io::copy(&mut File::open(temp_path)?, &mut stream).and_then(|_| stream.flush()))?;
-        remove_file(temp_path)
+        ignore_closed_pipe(io::copy(&mut File::open(partial)?, &mut stream).and_then(|_| stream.flush()))
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use ordeal_cluster::observe::is_glob_match;
@@ -210,14 +210,7 @@ pub(super) fn file_name(path: &Path) -> String {
 
 /// Makes a path absolute and removes `..`, without following links.
 pub(super) fn normalize(path: &Path) -> PathBuf {
-    let mut normal = PathBuf::new();
-    for part in std::path::absolute(path).unwrap_or_default().components() {
-        match part {
-            Component::ParentDir => _ = normal.pop(),
-            part => normal.push(part),
-        }
-    }
-    normal
+    path_clean::clean(std::path::absolute(path).unwrap_or_default())
 }
 
 fn words<'a>(text: &'a str, punctuation: &str) -> BTreeSet<&'a str> {

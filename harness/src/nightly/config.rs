@@ -161,13 +161,11 @@ impl Config {
         let mut bytes = Vec::new();
         std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
         ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "the file is larger than 1 MiB");
-        Config::parse(str::from_utf8(&bytes).ok().context("TOML files must be saved as UTF-8")?)
+        Config::parse(&ordeal_history::text::decode(&bytes).context("TOML files must be saved as UTF-8")?)
     }
 
     fn parse(text: &str) -> anyhow::Result<Config> {
-        // TOML keeps the line ends of a string that spans lines, such as the script of a crash test.
-        let text = text.replace("\r\n", "\n");
-        let config: Config = toml::from_str(&text).map_err(|error| {
+        let config: Config = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = before.filter(|byte| *byte == b'\n').count() + 1;
             anyhow::anyhow!("line {line}: {}", ordeal_base::text::one_line(error.message()))
@@ -281,23 +279,12 @@ macro_rules! stored_as_text {
 }
 stored_as_text!(Shard, Time);
 
-/// Parses a size such as `500MB` or `1.5GiB`. A single letter is a binary unit, as in `du -h`.
+/// Parses a size such as `500MB` or `1.5GiB`. A bare number would be taken for bytes, which nobody means here.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let number = text.trim_end_matches(char::is_alphabetic);
-    let unit: u64 = match text[number.len()..].to_ascii_lowercase().as_str() {
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        "tb" => 1_000_000_000_000,
-        "m" | "mib" => 1 << 20,
-        "g" | "gib" => 1 << 30,
-        "t" | "tib" => 1 << 40,
-        _ => 0,
-    };
-    match number.trim().parse::<f64>().map(|number| number * unit as f64) {
-        #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
-        Ok(bytes @ 1.0..1e18) => Ok(bytes as u64),
-        _ => Err("expected a size with its unit, like 500MB or 2GiB".to_owned()),
+    if !text.ends_with(char::is_alphabetic) {
+        return Err("expected a size with its unit, like 500MB or 2GiB".to_owned());
     }
+    ordeal_client::size::parse(text, 1..=u64::MAX)
 }
 
 /// Whether a name can be used unescaped as a file name and in a URL.

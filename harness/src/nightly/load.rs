@@ -8,8 +8,7 @@
 
 use std::time::Duration;
 
-use nix::sched::sched_getaffinity;
-use nix::unistd::Pid;
+use ordeal_lab::procfs::Ticks;
 
 /// With a larger idle share, a job is added.
 const SPARE: f64 = 0.3;
@@ -42,14 +41,6 @@ pub(super) struct Load {
 struct Idle {
     last: f64,
     average: f64,
-}
-
-/// The times that `/proc/stat` gives for the processors on which this process may run.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Ticks {
-    processors: u64,
-    idle: u64,
-    total: u64,
 }
 
 impl Load {
@@ -125,35 +116,6 @@ impl Load {
     }
 }
 
-impl Ticks {
-    fn read() -> Option<Ticks> {
-        let allowed = sched_getaffinity(Pid::this()).ok()?;
-        let text = std::fs::read_to_string("/proc/stat").ok()?;
-        Some(Ticks::parse(&text, |processor| allowed.is_set(processor).unwrap_or(false)))
-    }
-
-    fn parse(text: &str, is_allowed: impl Fn(usize) -> bool) -> Ticks {
-        let mut ticks = Ticks::default();
-        for line in text.lines() {
-            let mut words = line.split_whitespace();
-            let processor = words.next().and_then(|name| name.strip_prefix("cpu")?.parse().ok());
-            if processor.is_some_and(&is_allowed) {
-                // User, nice, system, idle, iowait, irq, softirq and steal. The later columns are part of those.
-                let times = Vec::from_iter(words.take(8).map(|word| word.parse().unwrap_or(0_u64)));
-                ticks.processors += 1;
-                ticks.idle += times.iter().skip(3).take(2).sum::<u64>();
-                ticks.total += times.iter().sum::<u64>();
-            }
-        }
-        ticks
-    }
-
-    fn idle_cores_since(self, before: Ticks) -> Option<f64> {
-        let total = self.total.checked_sub(before.total).filter(|total| *total > 0)?;
-        Some((self.processors * self.idle.saturating_sub(before.idle)) as f64 / total as f64)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -207,13 +169,5 @@ mod tests {
         let mut load = two_cores(&[0.9]);
         assert_eq!(load.back_off(0, 3), 2);
         assert_eq!([SETTLE_MS, BACKOFF_MS].map(|now_ms| load.next_jobs(now_ms, 2, 2)), [2, 3]);
-    }
-
-    #[test]
-    fn only_the_allowed_processors_count() {
-        let text = "cpu 9 9 9 9 9\ncpu0 60 0 10 20 5 0 0 5 50 0\ncpu1 0 0 0 100 0 0 0 0 0 0\nintr 7\n";
-        let ticks = Ticks::parse(text, |processor| processor == 0);
-        assert_eq!(ticks.idle_cores_since(Ticks::default()), Some(0.25));
-        assert_eq!(ticks.idle_cores_since(ticks), None);
     }
 }

@@ -11,6 +11,7 @@ use std::{fs, io};
 use ordeal_crash::StoredTest;
 use ordeal_output::secrets;
 use ordeal_report::repeat;
+use walkdir::WalkDir;
 
 use super::nights;
 use super::record::{EXAMPLES_MAX, Record, by_signature};
@@ -155,13 +156,10 @@ fn owned(dir: &Path) -> Vec<(PathBuf, fs::Metadata)> {
 
 /// Lists a tree by relative path, parents first. Entries that vanish meanwhile are skipped.
 fn walk(root: &Path) -> Vec<(PathBuf, fs::Metadata)> {
-    let (mut found, mut pending) = (Vec::new(), vec![PathBuf::new()]);
-    while let Some(dir) = pending.pop() {
-        for entry in fs::read_dir(root.join(&dir)).into_iter().flatten().flatten() {
-            let Ok(metadata) = entry.metadata() else { continue };
-            let path = dir.join(entry.file_name());
-            pending.extend(metadata.is_dir().then(|| path.clone()));
-            found.push((path, metadata));
+    let mut found = Vec::new();
+    for entry in WalkDir::new(root).min_depth(1).into_iter().flatten() {
+        if let (Ok(path), Ok(metadata)) = (entry.path().strip_prefix(root), entry.metadata()) {
+            found.push((path.to_owned(), metadata));
         }
     }
     found

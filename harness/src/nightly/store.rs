@@ -15,10 +15,11 @@
 //! Files are replaced by renaming, so neither a crash nor a full disk damages an earlier result.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use ordeal_base::files;
 use ordeal_cluster::observe::memory::Memories;
 use ordeal_crash::StoredTest;
 use ordeal_output::secrets;
@@ -191,13 +192,7 @@ pub(crate) fn read_records(dir: &Path) -> anyhow::Result<Vec<Record>> {
 
 /// Replaces a file atomically, and masks its secrets.
 pub(super) fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    let staged = path.with_added_extension("nightly-tmp");
-    let written = File::create(&staged).and_then(|mut file| {
-        file.write_all(secrets::mask(text).as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&staged, path)
-    });
-    Ok(written.inspect_err(|_| drop(fs::remove_file(&staged))).map_err(at(path))?)
+    Ok(files::replace(path, secrets::mask(text).as_bytes(), files::ORDINARY).map_err(at(path))?)
 }
 
 pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> StoreError {

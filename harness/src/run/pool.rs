@@ -3,7 +3,6 @@
 //! Results are returned in the order in which the replays were started. Failing replays end sooner, so taking the first
 //! to finish would overstate the rate.
 
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +12,7 @@ use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use ordeal_lab::NetChoice;
+use ordeal_lab::procfs::Ticks;
 use ordeal_output::secrets;
 use ordeal_plan::Schedule;
 use ordeal_results::artifacts::RunResult;
@@ -124,18 +124,9 @@ impl<'a> Pool<'a> {
 
 /// Returns the number of cores that this process may use and that are idle now.
 fn idle_cores() -> usize {
-    let sample = || {
-        let text = fs::read_to_string("/proc/stat").ok()?;
-        let ticks =
-            Vec::from_iter(text.lines().next()?.split(' ').filter_map(|word| word.parse::<usize>().ok()));
-        let cores = text.lines().filter(|line| line.starts_with("cpu")).count() - 1;
-        Some((ticks.get(3)? + ticks.get(4)?, ticks.iter().take(8).sum::<usize>(), cores))
-    };
-    let before = sample();
+    let before = Ticks::read();
     std::thread::sleep(SAMPLE_TIME);
-    let idle = before.zip(sample()).and_then(|((idle_before, all_before, _), (idle, all, cores))| {
-        let all = all.saturating_sub(all_before);
-        (idle.saturating_sub(idle_before) * cores + all / 2).checked_div(all)
-    });
-    idle.unwrap_or(1).min(std::thread::available_parallelism().map_or(1, usize::from))
+    let idle = before.and_then(|before| Ticks::read()?.idle_cores_since(before)).unwrap_or(1.0);
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (1..=cores).take_while(|count| *count as f64 <= idle.round()).count()
 }

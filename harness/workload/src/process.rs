@@ -182,9 +182,9 @@ fn run_checker(
     let status = child::wait(&mut command, &log, budget.time, &within_limit).context("was stopped")?;
     within_limit().context("was stopped")?;
     let (mut bytes, tail) = (Vec::new(), quote_tail(&log.end()));
-    output.rewind().and_then(|()| output.read_to_end(&mut bytes))?;
+    output.rewind().and_then(|()| ordeal_history::text::reader(&output).read_to_end(&mut bytes))?;
     let text = String::from_utf8_lossy(&bytes);
-    let reply = match serde_json::from_str::<Reply>(text.trim_start_matches('\u{feff}')) {
+    let reply = match serde_json::from_str::<Reply>(&text) {
         // A checker may exit with an error to mark a violation, but never to mark success.
         Ok(reply) if status.success() || reply.valid == false => reply,
         _ if !status.success() => bail!("failed with {status}{tail}"),

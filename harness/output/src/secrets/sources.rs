@@ -201,8 +201,9 @@ impl Marks {
         self.private_files.extend(path.canonicalize());
         let Some(bytes) = read_small(path) else { return };
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let Ok(text) = str::from_utf8(&bytes) else { return self.secret(&name, &bytes, Lifetime::Process) };
-        let text = text.trim_start_matches('\u{feff}');
+        let Ok(text) = &ordeal_history::text::decode(&bytes) else {
+            return self.secret(&name, &bytes, Lifetime::Process);
+        };
         let first = self.secrets.len();
         if is_env_file(path) {
             for (name, value) in

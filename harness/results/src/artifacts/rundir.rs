@@ -1,9 +1,10 @@
 //! Reads and writes the files of one run.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use ordeal_base::files;
 use ordeal_lab::router;
 use ordeal_lab::router::NetworkCounts;
 use ordeal_output::secrets;
@@ -318,13 +319,6 @@ pub(super) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), Sto
 
 /// Masks the secrets, writes a temporary file and renames it, so that readers never see a partial file.
 fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    let temporary = path.with_extension("tmp");
-    let written = File::create(&temporary)
-        .and_then(|mut file| file.write_all(&secrets::mask_bytes(bytes)).and_then(|()| file.sync_all()));
-    let renamed: io::Result<()> = written.and_then(|()| fs::rename(&temporary, path));
-    renamed.map_err(|source| {
-        // Free the space, in case the disk is full. The file may not exist.
-        let _gone = fs::remove_file(&temporary);
-        StoreError::io(path, source)
-    })
+    files::replace(path, &secrets::mask_bytes(bytes), files::ORDINARY)
+        .map_err(|source| StoreError::io(path, source))
 }

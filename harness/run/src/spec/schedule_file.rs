@@ -30,7 +30,7 @@ impl ScheduleFile {
                 &format!("not a regular file, but it must be read more than once\n{hint}"),
             ));
         }
-        let text = std::fs::read_to_string(path).map_err(read_error)?;
+        let text = ordeal_history::text::read(path).map_err(read_error)?;
         let Schedule { mut options, .. } =
             Schedule::read(&text, None).map_err(|error| invalid(path, &error.to_string()))?;
         // A file that is not in the working directory may be beside the schedule, as in an export.

@@ -3,6 +3,9 @@
 //! Servers spell dates in many ways, but nearly all print the time of day as `HH:MM:SS`. So only that is read, and a
 //! log's days are counted by the midnights between its lines. Its time zone is inferred.
 
+use jiff::civil::Time;
+use jiff::fmt::temporal::DateTimeParser;
+
 const SECOND_NS: i64 = 1_000_000_000;
 const HOUR_NS: i64 = 3_600 * SECOND_NS;
 const DAY_NS: i64 = 24 * HOUR_NS;
@@ -80,21 +83,17 @@ fn time_of_day_ns(line: &str) -> Option<i64> {
     })
 }
 
+/// Parses the time with which a text begins.
 fn parse(text: &[u8]) -> Option<i64> {
-    let [h1, h2, b':', m1, m2, b':', s1, s2, rest @ ..] = text else { return None };
-    let digit = |byte: &u8| char::from(*byte).to_digit(10).map(i64::from);
-    let number =
-        |tens: &u8, ones: &u8, max: i64| Some(digit(tens)? * 10 + digit(ones)?).filter(|it| *it <= max);
-    let seconds = (number(h1, h2, 23)? * 60 + number(m1, m2, 59)?) * 60 + number(s1, s2, 60)?;
-    let mut time_ns = seconds * SECOND_NS;
-    if let [b'.' | b',', fraction @ ..] = rest {
-        let mut unit_ns = SECOND_NS;
-        for value in fraction.iter().map_while(digit) {
-            unit_ns /= 10;
-            time_ns += value * unit_ns;
-        }
+    let [_, _, b':', _, _, b':', _, _, rest @ ..] = text else { return None };
+    let mut length = text.len() - rest.len();
+    if let [b'.' | b',', fraction @ ..] = rest
+        && let digits @ 1.. = fraction.iter().take(9).take_while(|byte| byte.is_ascii_digit()).count()
+    {
+        length += 1 + digits;
     }
-    Some(time_ns)
+    let time = DateTimeParser::new().parse_time(&text[..length]).ok()?;
+    time.duration_since(Time::midnight()).as_nanos().try_into().ok()
 }
 
 #[cfg(test)]
