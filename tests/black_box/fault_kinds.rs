@@ -238,7 +238,7 @@ fn every_place_takes_a_kind_that_no_released_type_has() {
 /// Follows CONTRIBUTING.md in a copy of the working tree, with a build directory of its own.
 #[test]
 #[ignore = "long"]
-fn slow_the_kind_in_the_guide_touches_two_files_and_every_place_takes_it() {
+fn slow_the_kind_in_the_guide_touches_three_files_and_every_place_takes_it() {
     let Some(mut bench) = Bench::new() else { return };
     if !require(&[Need::Program("git")]) {
         return;
@@ -249,9 +249,15 @@ fn slow_the_kind_in_the_guide_touches_two_files_and_every_place_takes_it() {
 
     let guide = tree.read("CONTRIBUTING.md");
     let section = guide.split_once("### A fault kind").unwrap().1;
-    let code = section.split_once("```rust\n").unwrap().1.split_once("```").unwrap().0;
-    tree.write("harness/plan/src/faults/slow_sync.rs", code);
-    tree.edit("harness/plan/src/faults/mod.rs", "\n];", "\n    &slow_sync::KIND,\n];\nmod slow_sync;");
+    let mut blocks = section.split("```rust\n").skip(1).map(|block| block.split_once("```").unwrap().0);
+    let kinds = "harness/system/src/faults/kind.rs";
+    tree.edit(kinds, "    SlowDisks,\n", "    SlowDisks,\n    SlowSync,\n");
+    tree.edit(kinds, "Kind::SlowDisks =>", &format!("{}Kind::SlowDisks =>", blocks.next().unwrap()));
+    tree.write("harness/plan/src/faults/slow_sync.rs", blocks.next().unwrap());
+    let table = "harness/plan/src/faults/mod.rs";
+    tree.edit(table, "mod slow_disks;", "mod slow_disks;\nmod slow_sync;");
+    let row = "FaultKind::SlowSync => &slow_sync::DEFINITION,\nFaultKind::SlowDisks =>";
+    tree.edit(table, "FaultKind::SlowDisks =>", row);
 
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fault-example");
     shell(tree.0.path(), &format!("'{}' build --locked --target-dir '{}'", env!("CARGO"), target.display()));
