@@ -9,7 +9,7 @@ use std::time::Duration;
 use ordeal_client::wire::txn::{Txn, TxnOp};
 use ordeal_client::wire::{Interest, Mark, ReadLevel, RefusalReason};
 use ordeal_client::{ClientError, Watch, WatchPosition};
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, kill_process, prlimit, waitpid};
 use serde_json::{Value, json as literal};
 use test_support::{Need, require};
 
@@ -98,6 +98,18 @@ fn address_space_bytes(node: &ChildGuard) -> u64 {
 
 fn set_limit(node: &ChildGuard, resource: Resource, bytes: Option<u64>) {
     prlimit(Some(Pid::from_child(&node.0)), resource, Rlimit { current: bytes, maximum: None }).unwrap();
+}
+
+/// Lets the address space of a node grow by only `slack_bytes`.
+///
+/// The node is stopped meanwhile. If it mapped a segment or a stack between the measurement and the new limit, it would
+/// have no slack at all, and abort at the allocator's next mapping.
+fn limit_address_space(node: &ChildGuard, slack_bytes: u64) {
+    let pid = Pid::from_child(&node.0);
+    kill_process(pid, Signal::STOP).unwrap();
+    waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
+    set_limit(node, Resource::As, Some(address_space_bytes(node) + slack_bytes));
+    kill_process(pid, Signal::CONT).unwrap();
 }
 
 /// Waits until the node has the default quota for this much memory.
@@ -212,7 +224,7 @@ fn a_log_that_cannot_be_mapped_is_no_full_disk() {
     let mut writer = client(&endpoint);
     writer.put(b"first", b"value").unwrap();
     // The slack is for the allocator's bookkeeping, and too small for a segment.
-    set_limit(&node, Resource::As, Some(address_space_bytes(&node) + (512 << 10)));
+    limit_address_space(&node, 512 << 10);
     for round in 0..24 {
         writer.put(b"large", &vec![round; VALUE_BYTES]).unwrap();
         writer.append(b"small", b"x").unwrap();
