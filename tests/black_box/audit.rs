@@ -49,8 +49,10 @@ fn the_store_passes_only_if_it_syncs() {
 fn a_loss_that_the_history_shows_is_reported_once() {
     let Some(example) = store() else { return };
     example.edit("system.toml", "fails_over = false\n", "fails_over = false\ndurable_copies = 1\n");
-    example
-        .write("plan", "set nodes 1\nset time 2s\nset strategy aimed\nset audit true\n1 power n1 for 0.1\n");
+    example.write(
+        "plan",
+        "set nodes 1\nset time 2s\nset strategy aimed\nset audit true\n1 on answer 50: power n1 for 0.1\n",
+    );
     let summary = example.json("run --system system.toml --schedule plan --set fsync=off", 10);
     assert!(summary["coverage"]["audit"]["suspected"].as_u64() > Some(0), "{}", summary["coverage"]);
     assert_eq!(summary["findings"].as_array().unwrap().len(), 1, "{}", summary["findings"]);

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::example::Example;
+use super::example::{Example, patient_episodes};
 use super::report::{Browser, attribute};
 use super::{ORDEAL, execute, json, ordeal};
 
@@ -105,7 +105,8 @@ fn a_lost_element_leads_to_the_fault_before_its_first_miss_and_to_the_line_that_
         process = [{ command = ["python3", "-u", "{{ here }}/server.py", "{{ ip }}"] }]
         fails_over = false"#,
     );
-    example.write("faults", "set strategy aimed\nset time 4s\n1 kill n1 for 0.1\n3 pause n1 for 0.2\n");
+    let faults = "1 on answer 20: kill n1 for 0.1\n3 on answer 20: pause n1 for 0.2";
+    example.write("faults", &format!("set strategy aimed\nset time 4s\n{faults}\n"));
     let text = example
         .run("run --system system.toml --nodes 1 --schedule faults --keys 2 --rate 40")
         .exits(10)
@@ -142,7 +143,7 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     example.write("helper.py", "");
     example.write("notes.txt", "not for the export");
     let settings = "set system system.toml\nset set fsync=off\nset workload append\nset nodes 1\nset time 4s";
-    example.write("faults", &format!("{settings}\n1.5 power n1 for 0.2\n"));
+    example.write("faults", &format!("{settings}\n1.5 on answer 50: power n1 for 0.2\n"));
     let run = |line: &str| execute(example.command(line).env("MY_API_KEY", SECRET));
     let summary = json(&run("run --schedule faults --json").exits(10).stdout);
     let diagnosis = &summary["diagnosis"];
@@ -239,8 +240,9 @@ print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";
 #[test]
 fn power_losses_alone_are_not_reported_as_disk_faults() {
     let Some(example) = Example::with_simulated_disk("true") else { return };
-    let summary = example
-        .json("run --faults power --nemesis power-after-ack,restart-all --nodes 3 --time 4s --seed 1", 0);
+    let settings = "set faults power\nset audit true\nset nodes 3\nset time 1s";
+    example.write("episodes", &patient_episodes(settings, &["power-after-ack", "restart-all"]));
+    let summary = example.json("run --schedule episodes --seed 1", 0);
     assert!(summary["coverage"]["episodes"].to_string().contains("sync stall of"), "{}", summary["coverage"]);
     assert_eq!(Vec::from_iter(summary["faults"].as_array().unwrap().iter().map(|it| &it["kind"])), ["power"]);
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use test_support::{Need, require};
 
 use super::containers::IMAGES;
-use super::example::Example;
+use super::example::{Example, timed_episodes};
 use super::nightly::{Fixture, terminate};
 use super::{ChildGuard, execute, processes_of, wait_until};
 
@@ -149,7 +149,7 @@ fn availability_is_measured_only_with_a_harmless_exit_code() {
         add(&example, "parallel_driver_a", &format!("#!/bin/bash\nsleep 0.05; ({CONNECT}) || exit {code}"));
         example.json(&format!("run --system system.toml --schedule faults --time 3s {flags}"), exit)
     };
-    example.write("faults", "0.5 kill n1 for 2");
+    example.write("faults", "0.5 on answer 1: kill n1 for 2");
     let summary = run(0, "--require first<1m --require-coverage", 14);
     assert!(weak_kinds(&summary).contains(&"unmeasured-availability"), "{summary}");
 
@@ -367,8 +367,8 @@ volumes: {shared: {}}
         let mut command = example.command(&format!("run --compose compose.yaml --json {flags}"));
         super::json(&execute(command.env("XDG_CACHE_HOME", example.0.path())).exits(code).stdout)
     };
-    let kills = "--faults kill --failover 200ms --nemesis crash-node --time 5s";
-    let summary = run(kills, 0);
+    example.write("kills", &timed_episodes("set faults kill", &["crash-node"; 4]));
+    let summary = run("--schedule kills --failover 200ms --time 1s", 0);
     assert_eq!(summary["coverage"]["commands"]["succeeded"]["eventually_a"], 1);
     let episodes = summary["coverage"]["episodes"].as_array().unwrap();
     assert!(
@@ -383,7 +383,8 @@ volumes: {shared: {}}
     example.edit("compose.yaml", "  waiter:\n", "  waiter:\n    x-ordeal: {faults: []}\n");
     example.edit("compose.yaml", "  server: {image: \"docker-archive:plain.tar\"}\n", "");
     example.edit("compose.yaml", "sleep 4; ", "");
-    let summary = run("--faults power --failover 200ms --nemesis power-after-ack --time 6s", 0);
+    example.write("power", &timed_episodes("set faults power", &["power-after-ack"; 3]));
+    let summary = run("--schedule power --failover 200ms --time 1s", 0);
     assert!(summary["operations"]["unknown"].as_u64() > Some(0), "{summary}");
 }
 

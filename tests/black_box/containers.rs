@@ -176,7 +176,7 @@ fn slow_etcd_containers_pass_and_fail_without_syncs() {
     // A node that restarts after a power loss makes no syncs for a while, so the power loss comes last.
     project.write(
         "faults",
-        "set time 7s\n1 disk leader fails 1 for 0\n3 disk n2 slow 20 for 1\n5 power all for 0\n",
+        "set time 7s\n1 disk leader fails 1 for 0\n3 disk n2 slow 20 for 1\n5 on answer 101: power all for 0\n",
     );
     assert_verified(&json(&run(User::OneId, "--schedule faults").exits(0).stdout), &["power", "disk"]);
     run(User::OneId, "--set NO_FSYNC=true --faults none --time 2s").exits(10);

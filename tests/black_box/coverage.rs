@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use test_support::{Need, require};
 
-use super::example::{Example, timed_episodes};
+use super::example::{Example, patient_episodes, timed_episodes};
 
 /// Every episode of a default plan, with a text that its evidence must contain.
 const EPISODES: [(&str, &str); 35] = [
@@ -274,8 +274,6 @@ fn every_damage_episode_corrupts_a_file() {
 fn older_files_keep_a_node_of_the_store_out() {
     let example = Example::new();
     let settings = "set nodes 3\nset faults kill,partition\nset failover 300ms\nset time 1s";
-    // The episode needs 4 s, and its default limit of 5 s is too tight on a busy machine.
-    let episodes = timed_episodes(settings, &["rollback"; 2]).replace("for 1\n", "for 30\n");
-    example.write("episodes", &episodes);
+    example.write("episodes", &patient_episodes(settings, &["rollback"; 2]));
     assert_reached(&example.json("run --schedule episodes", 0), "rollback", "stayed out");
 }

@@ -1,4 +1,8 @@
-//! A directory with the files of `ordeal system init`, in which commands run.
+//! A directory with the files of `ordeal system init`, in which commands run, and the ways to let a run reach its goal.
+//!
+//! `--time` is real time, so a busy machine does less in it. A test that asserts on how much a run has done names that
+//! goal instead: episodes with [`timed_episodes`], operations with [`until_completed`], and anything that a command
+//! can see with [`script_until`]. A fault that needs earlier operations waits for them with `on answer`.
 
 use std::fs;
 use std::path::Path;
@@ -10,11 +14,34 @@ use test_support::{Need, require};
 
 use super::{CommandOutput, execute, json, ordeal};
 
+/// The time of a run that ends at its goal. Only a test that fails gets that far.
+pub(super) const TIME_LIMIT: &str = "3m";
+
 /// Returns a schedule whose episodes all run, however slow the machine is. A test that asserts what an episode has
 /// reached uses this or `--time auto`, because `--time` would skip or shorten episodes.
 pub(super) fn timed_episodes(settings: &str, names: &[&str]) -> String {
     let episodes = (1..).zip(names).map(|(seed, name)| format!("0 episode {name} seed {seed} for 1\n"));
     format!("{settings}\n{}", String::from_iter(episodes))
+}
+
+/// Like [`timed_episodes`], for episodes that end at their goal. Their usual deadline of 5 s does not cut them short.
+pub(super) fn patient_episodes(settings: &str, names: &[&str]) -> String {
+    timed_episodes(settings, names).replace(" for 1\n", " for 30\n")
+}
+
+/// Returns a schedule that stands for `--faults none`, but goes on after its time until `count` operations have
+/// completed.
+///
+/// Ordeal extends a run for a fault that waits for such a count. This one touches no node and takes no time.
+pub(super) fn until_completed(count: u32) -> String {
+    format!("set strategy aimed\n0 on answer {count}: pause-clients even for 0\n")
+}
+
+/// Returns a test command that waits for `seconds`, and then until the shell command `goal` succeeds in the run's directory.
+///
+/// As a `singleton_driver_`, it also ends the run.
+pub(super) fn script_until(seconds: u32, goal: &str) -> String {
+    format!("#!/bin/sh -e\ncd ../../..\nsleep {seconds}\nuntil {goal}; do sleep 0.1; done\n")
 }
 
 /// A directory that holds the example system.

@@ -4,12 +4,12 @@ use serde_json::Value;
 use test_support::{Need, require};
 
 use super::containers::{Project, User};
-use super::example::{Example, timed_episodes};
+use super::example::{Example, timed_episodes, until_completed};
 use super::{execute, json};
 
 /// Ends soon after the last job that runs.
 const IMPATIENT: &str = "--set idle_timeout=4s";
-const WITHOUT_FAULTS: &str = "run --system . --faults none --time 2s";
+const CALM: &str = "run --system . --schedule calm --time 2s";
 
 fn queue(needs: &[Need<'_>]) -> Option<Example> {
     require(&[&[Need::KernelNetwork, Need::Program("python3")], needs].concat())
@@ -27,7 +27,7 @@ fn signature(example: &Example) -> Value {
 #[test]
 fn a_job_that_is_acknowledged_early_is_lost_with_its_worker() {
     let Some(example) = queue(&[]) else { return };
-    example.write("kill", "set time 3s\n1 kill n2 for 0.2\n");
+    example.write("kill", "set time 3s\n1 on answer 5: kill n2 for 0.2\n");
     let summary =
         example.json(&format!("run --system . --schedule kill --set bug=early-ack {IMPATIENT}"), 10);
     assert_eq!(signature(&example), "violation: lost job");
@@ -44,7 +44,7 @@ fn a_job_that_is_acknowledged_early_is_lost_with_its_worker() {
 #[test]
 fn a_correct_queue_passes_and_its_effects_survive_a_power_loss() {
     let Some(example) = queue(&[Need::SimulatedDisks]) else { return };
-    example.write("power", "set time 2s\n1 power n2 for 0.2\n");
+    example.write("power", "set time 2s\n1 on answer 5: power n2 for 0.2\n");
     let summary = example.json("run --system . --schedule power", 0);
     assert_eq!(summary["faults"][0]["verified"], 1, "{summary}");
     assert_eq!(latest(&example, "jobs.json")["wait"]["end"], "decided");
@@ -53,16 +53,20 @@ fn a_correct_queue_passes_and_its_effects_survive_a_power_loss() {
 #[test]
 fn a_repeat_breaks_only_the_promises_that_forbid_it() {
     let Some(example) = queue(&[]) else { return };
-    let summary = example.json(&format!("{WITHOUT_FAULTS} --set bug=repeat"), 0);
+    // The worker repeats job 3.
+    example.write("calm", &until_completed(10));
+    let summary = example.json(&format!("{CALM} --set bug=repeat"), 0);
     assert_eq!(summary["workload"]["result"]["permitted"]["repeated job"], 1);
-    example.json(&format!("{WITHOUT_FAULTS} --set bug=repeat --set promise=exactly-once"), 10);
+    example.json(&format!("{CALM} --set bug=repeat --set promise=exactly-once"), 10);
     assert_eq!(signature(&example), "violation: repeated job");
 }
 
 #[test]
 fn a_wait_that_reaches_its_limit_is_no_violation() {
     let Some(example) = queue(&[]) else { return };
-    example.json(&format!("{WITHOUT_FAULTS} --rate 200 --set bug=slow {IMPATIENT} --set wait_limit=5s"), 11);
+    // The worker needs a minute for these jobs, which is longer than the run and its wait can be.
+    example.write("calm", &until_completed(120));
+    example.json(&format!("{CALM} --rate 200 --set bug=slow {IMPATIENT} --set wait_limit=5s"), 11);
     assert_eq!(latest(&example, "jobs.json")["wait"]["end"], "limit");
 }
 
@@ -152,7 +156,7 @@ fn the_example_gets_the_jobs_of_a_dead_worker_back() {
         return;
     }
     let example = Example::copy_of("examples/job-queue");
-    example.write("kill", "set time 4s\n2 kill n2 n3 for 0.5\n");
+    example.write("kill", "set time 4s\n2 on answer 5: kill n2 n3 for 0.5\n");
     let summary = example.json("run --system . --schedule kill", 0);
     assert_eq!(summary["faults"][0]["verified"], 1, "{summary}");
 }

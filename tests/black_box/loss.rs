@@ -43,8 +43,8 @@ fn server(workload: &str) -> Option<Example> {
 
 fn run(example: &Example, flags: &str, restart: Restart, code: i32) -> Value {
     let schedule = match restart {
-        Restart::Early => "set time 2.5s\n1.2 kill n1 for 0.1\n",
-        Restart::Last => "set time 1.5s\n1.2 kill n1 for 0.3\n",
+        Restart::Early => "set time 2.5s\n1.2 on answer 40: kill n1 for 0.1\n",
+        Restart::Last => "set time 1.5s\n1.2 on answer 40: kill n1 for 0.3\n",
     };
     example.write("schedule", schedule);
     example.json(

@@ -2,9 +2,9 @@
 
 use test_support::{Need, require};
 
-use super::example::Example;
+use super::example::{Example, until_completed};
 
-const RUN: &str = "run --system system.toml --faults none --nodes 1 --time 1s --clients 3";
+const RUN: &str = "run --system system.toml --schedule calm --nodes 1 --time 1s --clients 3";
 
 /// Returns a model of a ticket desk, which runs `fault` before each step. Its state has a number that no float can hold.
 fn model(fault: &str) -> String {
@@ -31,6 +31,8 @@ fn tickets() -> Option<Example> {
         let checker = r#"checker = ["python3", "{{ here }}/checker.py"]"#;
         example.edit("system.toml", checker, &checker.replace("checker", "model"));
         example.write("model.py", &model("pass"));
+        // The injected mistakes show only after several tickets from one desk.
+        example.write("calm", &until_completed(40));
         example
     })
 }

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use super::example::TIME_LIMIT;
 use super::{CommandOutput, ORDEAL, execute, ordeal};
 
 fn valid(result: CommandOutput) {
@@ -108,7 +109,7 @@ fn stale_reads_are_found_and_explained() {
 fn a_run_that_stops_at_its_first_violation_saves_the_nodes_state() {
     let dir = tempfile::tempdir().expect("a directory");
     let args =
-        ["run", "--read-level", "stale", "--faults", "none", "--nodes", "3", "--time", "20s", "--json"];
+        ["run", "--read-level", "stale", "--faults", "none", "--nodes", "3", "--time", TIME_LIMIT, "--json"];
     let more = ["--stop-at-violation", "--seed", "4"];
     let result = execute(ordeal(args.into_iter().chain(more)).current_dir(dir.path())).exits(10);
     let summary: serde_json::Value = serde_json::from_str(&result.stdout).expect("one line of JSON");

@@ -285,7 +285,7 @@ fn neither_a_hard_history_nor_idle_connections_delay_another_page() {
 #[test]
 fn two_runs_are_compared() {
     let example = empty();
-    example.write("faults", "0.3 kill n1 for 0.5\n");
+    example.write("faults", "0.3 on answer 5: kill n1 for 0.5\n");
     let run = format!("{RUN} --time 1s --node-arg=--quota-bytes=");
     example
         .run(&format!("{run}700000000 --op-timeout 100ms --seed 1 --store before --schedule faults"))

@@ -5,6 +5,7 @@ use std::fs;
 use test_support::Need;
 
 use super::containers::{Project, User};
+use super::example::{TIME_LIMIT, script_until};
 use super::json;
 
 const WAITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/waits");
@@ -36,6 +37,15 @@ fn project(needs: &[Need<'_>], script: &str, command: &str) -> Option<Project> {
         "mkdir test; mv command test/parallel_driver_a; chmod 755 node.sh test test/*; cp '{WAITS}'/* ."
     ));
     Some(project)
+}
+
+/// Replaces the commands of a project by these names and scripts.
+fn set_commands(project: &Project, commands: &[(&str, String)]) {
+    project.shell("rm test/*");
+    for (name, script) in commands {
+        project.write(&format!("test/{name}"), script);
+    }
+    project.shell("chmod 755 test/*");
 }
 
 /// Runs a valid test, and returns its summary and the node's log.
@@ -105,9 +115,15 @@ fn waits_in_a_go_server() {
 #[test]
 fn nodes_and_commands_share_one_clock_across_restarts() {
     let note = |name: &str| format!("flock times sh -c 'echo {name} $(date +%s.%N) >>times'");
-    let Some(project) = project(&[Need::Program("flock")], &note("node"), &note("command")) else { return };
-    project.write("kills", "0.5 kill n1 for 0.2\n1.5 kill n1 for 0.2\n");
-    run(&project, "--schedule kills --time 3s --speed 20");
+    let Some(project) = project(&[Need::Program("flock")], &note("node"), "true") else { return };
+    let dir = project.0.path().display();
+    let has_enough = "test $(grep -c node times) -ge 3 -a $(grep -c command times) -gt 41";
+    let driver =
+        format!("#!/bin/sh -e\ncd {dir}\nuntil {has_enough}; do {}; sleep 1; done\n", note("command"));
+    set_commands(&project, &[("singleton_driver_a", driver)]);
+    // The second kill waits until the restarted node has noted its time.
+    project.write("kills", "0.5 kill n1 for 0.2\n0.5 on log \"finished\": kill n1 for 0.2\n");
+    run(&project, &format!("--schedule kills --time {TIME_LIMIT} --speed 20"));
     let text = project.read("times");
     let times = Vec::from_iter(text.lines().filter_map(|line| line.split_once(' ')?.1.parse::<f64>().ok()));
     assert_eq!(text.matches("node").count(), 3, "{text}");
@@ -118,9 +134,20 @@ fn nodes_and_commands_share_one_clock_across_restarts() {
 #[test]
 fn a_clock_fault_reaches_the_programs_that_a_script_starts() {
     let Some(project) = project(&[], "while sleep 0.02; do date +year=%Y; done &", "true") else { return };
-    project.write("jump", "0.3 clocks n1 jump=-300000000000ms for 0.7\n");
+    // The fault begins once a year is logged, and ends with the run once another is. The last command awaits the third.
+    let until_years =
+        |count: u32| script_until(0, &format!("test $(grep ^year= nodes/n1/log | uniq | wc -l) -ge {count}"));
+    set_commands(
+        &project,
+        &[
+            ("first_a", until_years(1)),
+            ("singleton_driver_a", until_years(2)),
+            ("eventually_a", until_years(3)),
+        ],
+    );
+    project.write("jump", "0 clocks n1 jump=-300000000000ms for 2m\n");
     for speed in [1, 10] {
-        let (summary, log) = run(&project, &format!("--schedule jump --time 1500ms --speed {speed}"));
+        let (summary, log) = run(&project, &format!("--schedule jump --time {TIME_LIMIT} --speed {speed}"));
         assert_eq!(summary["faults"][0]["verified"], 1, "{summary}");
         let mut years = Vec::from_iter(log.lines().filter_map(|line| line.strip_prefix("year=")));
         years.dedup();

@@ -1,5 +1,6 @@
 //! The speed of a run in its schedule, its reports and its replays.
 
+use super::example::TIME_LIMIT;
 use super::{execute, json, ordeal};
 
 #[test]
@@ -17,7 +18,9 @@ fn a_schedule_is_rescaled_and_availability_limits_are_refused() {
 fn a_violation_is_replayed_at_speed_1() {
     let dir = tempfile::tempdir().unwrap();
     let run = |args: &str| execute(ordeal(args.split(' ')).current_dir(&dir));
-    let schedule = "set nodes 3\nset time 2s\nset read-level stale\n0.1 partition isolate follower for 1.5\n";
+    // The violation ends the run, and with it the partition.
+    let fault = "0.1 partition isolate follower for 2m";
+    let schedule = format!("set nodes 3\nset time {TIME_LIMIT}\nset read-level stale\n{fault}\n");
     std::fs::write(dir.path().join("stale"), schedule).unwrap();
     let summary = json(&run("run --schedule stale --speed 2 --stop-at-violation --json").exits(10).stdout);
     let speed = &summary["coverage"]["speed"];

@@ -4,9 +4,12 @@ use serde_json::Value;
 use test_support::Need;
 
 use super::containers::{Project, User};
+use super::example::{TIME_LIMIT, script_until};
 use super::{execute, json, ordeal};
 
 const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stalls");
+/// The goal of most runs.
+const HAS_STALLED: &str = "test -s stalls.jsonl";
 const SYSTEM: &str = r#"
 name = "program"
 max_nodes = 1
@@ -22,9 +25,8 @@ log = "^ready"
 fn project(need: Need<'_>, build: &str) -> Option<Project> {
     let project = Project::without_images(&[Need::KernelNetwork, Need::Speed, need])?;
     project.write("system.toml", SYSTEM);
-    project.shell(&format!(
-        "mkdir test; printf '#!/bin/sh\\nsleep 0.1\\n' >test/parallel_driver_a; {build}; chmod 755 program test test/*"
-    ));
+    project
+        .shell(&format!("mkdir test; touch test/singleton_driver_a; {build}; chmod 755 program test test/*"));
     Some(project)
 }
 
@@ -35,15 +37,18 @@ fn compiled(name: &str) -> Option<Project> {
     )
 }
 
-fn run(project: &Project, flags: &str, code: i32) -> Value {
-    let line = format!("run --system system.toml --clients 1 --json {flags}");
+/// Runs for at least `seconds`, and until the shell command `goal` succeeds in the run's directory.
+fn run(project: &Project, flags: &str, seconds: u32, goal: &str, code: i32) -> Value {
+    project.write("test/singleton_driver_a", &script_until(seconds, goal));
+    let line = format!("run --system system.toml --clients 1 --time {TIME_LIMIT} --json {flags}");
     json(&project.run(User::Ordinary, &line).exits(code).stdout)
 }
 
 #[test]
 fn an_aimed_stall_shows_a_race_and_a_replay_aims_at_its_function() {
     let Some(project) = compiled("racy") else { return };
-    let summary = run(&project, "--faults none --stall-at dep*t --time 4s", 12);
+    let summary =
+        run(&project, "--faults none --stall-at dep*t", 0, "grep -q 'exit code 42' nodes/n1/log", 12);
     assert!(summary["findings"].to_string().contains("exit code 42"), "{summary}");
     assert_eq!(summary["diagnosis"]["stalls"][0]["function"], "deposit", "{summary}");
 
@@ -63,13 +68,14 @@ fn stalls_disturb_neither_a_correct_program_nor_other_faults() {
         "faults",
         "1 pause n1 for 0.2\n1.6 kill n1 for 0.1\n2.8 pause n1 for 0.1\n3.3 stop n1 for 0.1\n",
     );
-    let summary = run(&project, "--schedule faults --stall-at * --speed 2 --time 4s", 0);
+    let goal = format!("{HAS_STALLED} && test $(grep -c fault_undone events.jsonl) = 4");
+    let summary = run(&project, "--schedule faults --stall-at * --speed 2", 0, &goal, 0);
     assert_eq!(summary["coverage"]["faults"], serde_json::json!({"kill": 1, "pause": 2, "stop": 1}));
     let count = summary["coverage"]["stalls"]["count"].as_u64().unwrap();
     let log = project.read(&format!("{}/stalls.jsonl", summary["dir"].as_str().unwrap()));
     assert!(count > 0 && log.lines().count() as u64 == count, "{summary}");
 
-    let summary = run(&project, "--faults stalls --time 1s", 0);
+    let summary = run(&project, "--faults stalls", 1, "true", 0);
     assert!(summary["coverage"]["stalls"]["refused"].to_string().contains("SIGTRAP"), "{summary}");
 }
 
@@ -79,7 +85,8 @@ fn python_gets_a_shorter_switch_interval_and_a_pattern_without_a_match_is_weak()
                   while True: time.sleep(0.05); print(sys.getswitchinterval(), flush=True)";
     let build = format!("printf '#!/usr/bin/python3\\n{script}\\n' >program");
     let Some(project) = project(Need::Program("/usr/bin/python3"), &build) else { return };
-    let summary = run(&project, "--faults stalls --stall-at no_such_function --time 2s", 0);
+    let has_short_interval = "grep -qE '^0[.]000|e-0' nodes/n1/log";
+    let summary = run(&project, "--faults stalls --stall-at no_such_function", 0, has_short_interval, 0);
     assert_eq!(summary["coverage"]["stalls"]["python_processes"], 1, "{summary}");
     assert_eq!(summary["coverage"]["stalls"]["unmatched"][0], "no_such_function");
     assert!(summary["coverage"]["weak"].to_string().contains("missing-stalls"), "{summary}");
@@ -117,7 +124,7 @@ fn undisturbed(forks: bool) -> Option<Project> {
 #[test]
 fn ignored_signals_and_children_that_share_memory_do_not_show_the_tracer() {
     let Some(project) = undisturbed(false) else { return };
-    let summary = run(&project, "--faults none --stall-at * --time 4s", 0);
+    let summary = run(&project, "--faults none --stall-at *", 4, HAS_STALLED, 0);
     assert!(stall_count(&summary) > 0, "{summary}");
     // The program sends 33 signals in a second at most, however busy the machine is, and ends its waits twice.
     let log = project.read(&format!("{}/nodes/n1/log", summary["dir"].as_str().unwrap()));
@@ -131,7 +138,7 @@ fn ignored_signals_and_children_that_share_memory_do_not_show_the_tracer() {
 fn slow_twenty_runs_with_stalls_give_no_false_alarm() {
     let Some(project) = undisturbed(true) else { return };
     for seed in 1..=20 {
-        let summary = run(&project, &format!("--faults stalls --time 5s --seed {seed}"), 0);
+        let summary = run(&project, &format!("--faults stalls --seed {seed}"), 5, HAS_STALLED, 0);
         assert!(stall_count(&summary) > 0, "{summary}");
         assert_eq!(summary["weak"], serde_json::json!([]));
     }
@@ -144,7 +151,7 @@ fn a_process_whose_first_thread_has_left_is_stalled() {
         let flags = format!("-O1 -Wall -Wextra -Werror -pthread -static -s -DLEAVE_AFTER_MS={delay_ms}");
         let build = format!("gcc {flags} '{PROGRAMS}/first_thread_leaves.c' -o program");
         let Some(project) = project(Need::Program("gcc"), &build) else { return };
-        let summary = run(&project, "--faults none --stall-at program+ --time 2s", 0);
+        let summary = run(&project, "--faults none --stall-at program+", 2, HAS_STALLED, 0);
         assert!(stall_count(&summary) > 0, "{summary}");
     }
 }
@@ -157,7 +164,7 @@ fn a_stripped_go_program_with_cgo_is_stalled() {
         "GOCACHE='{cache}' CGO_ENABLED=1 CC=gcc go build -ldflags='-s -w' -o program '{PROGRAMS}/with_cgo.go'"
     );
     let Some(project) = project(Need::Command("go version && gcc --version"), &build) else { return };
-    let summary = run(&project, "--faults none --stall-at main.deposit --time 2s", 0);
+    let summary = run(&project, "--faults none --stall-at main.deposit", 2, HAS_STALLED, 0);
     assert!(stall_count(&summary) > 0, "{summary}");
 }
 
@@ -168,7 +175,7 @@ fn free_threaded_python_is_stalled_like_any_program() {
         "import time\\nprint(\"ready\", flush=True)\\nwhile True: time.sleep(0.002); sum(range(100))";
     let build = format!("printf \"#!$(command -v python3.14t)\\n\" >program; printf '{script}\\n' >>program");
     let Some(project) = project(Need::Program("python3.14t"), &build) else { return };
-    let summary = run(&project, "--faults stalls --time 5s", 0);
+    let summary = run(&project, "--faults stalls", 5, HAS_STALLED, 0);
     assert!(stall_count(&summary) > 0, "{summary}");
     assert_eq!(summary["coverage"]["stalls"]["python_processes"], 0, "{summary}");
 }

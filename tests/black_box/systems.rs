@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use test_support::{Need, require};
 
-use super::example::Example;
+use super::example::{Example, until_completed};
 use super::{ChildGuard, execute, json, processes_of, wait_until};
 
 #[test]
@@ -42,7 +42,8 @@ fn nats_keeps_its_log_through_a_kill_but_not_through_a_power_loss() {
         return;
     }
     for (fault, code) in [("kill", 0), ("power", 10)] {
-        fs::write(example.0.path().join("faults"), format!("1 {fault} n1 for 0\n")).expect("a schedule");
+        fs::write(example.0.path().join("faults"), format!("1 on answer 20: {fault} n1 for 0\n"))
+            .expect("a schedule");
         example.run("run --system nats --nodes 1 --time 2s --schedule faults").exits(code);
     }
 }
@@ -280,7 +281,8 @@ fn standbys_start_after_their_primary() {
     example.run("system check standby.toml").exits(0);
 
     // A standby's refusal of a write is certain.
-    example.run("run --system standby.toml --faults none --time 2s").exits(0);
+    example.write("calm", &until_completed(50));
+    example.run("run --system standby.toml --schedule calm --time 2s").exits(0);
     let refusals = |outcome: &str| {
         let shown = example.run(&format!("show latest --json --where outcome:{outcome}")).exits(0).stdout;
         shown.matches("read-only transaction").count()

@@ -189,10 +189,9 @@ fn a_trigger_that_cannot_fire_is_refused_and_one_that_did_not_is_reported() {
     example.write("schedule", "after sync: kill");
     example.run("run --schedule schedule --net proxy").exits(2).reports_error("simulated disk");
 
-    example.write(
-        "schedule",
-        "set system saver.toml\nset time 1s\nafter rename \"dump*\": kill\non ack: kill for 0",
-    );
+    // The second trigger fires however little happens in the run's time, because the schedule itself causes its event.
+    let faults = "after rename \"dump*\": kill\non start: kill for 0\n0 kill n1 for 0";
+    example.write("schedule", &format!("set system saver.toml\nset time 1s\n{faults}"));
     let summary = example.json("run --schedule schedule --set careless=no --require-coverage", 14);
     assert_eq!(summary["coverage"]["unfired_triggers"], json(r#"["after rename \"dump*\""]"#));
     assert!(summary["weak"].to_string().contains("unfired-triggers"), "{summary}");
@@ -294,7 +293,7 @@ fn a_takeover_strikes_the_follower_that_lags_and_leaves_it_with_the_old_leader()
     let Some(example) = example() else { return };
     let settings = "set nodes 3\nset time 1s\nset failover 1500ms\nset faults kill,partition";
     let episode = "kill-point during takeover before write \"wal/\": kill it";
-    example.write("schedule", &format!("{settings}\n0 episode {episode} for 1"));
+    example.write("schedule", &format!("{settings}\n0 episode {episode} for 30"));
     let summary = example.json("run --schedule schedule", 0);
     let evidence = summary["coverage"]["episodes"][0]["evidence"].as_array().unwrap();
     let evidence = Vec::from_iter(evidence.iter().filter_map(|it| it.as_str()));
@@ -311,7 +310,9 @@ fn a_takeover_strikes_the_follower_that_lags_and_leaves_it_with_the_old_leader()
 fn a_report_of_corruption_fails_a_run_without_damage() {
     let Some(example) = example() else { return };
     example.edit("saver.toml", "[parameters]", "corruption_patterns = ['saved 3 keys']\n[parameters]");
-    let summary = example.json("run --system saver.toml --set careless=no --faults power --time 5s", 12);
+    example
+        .write("schedule", "set strategy aimed\nset keys 4\nset time 1s\n0 on answer 100: power n1 for 0\n");
+    let summary = example.json("run --system saver.toml --set careless=no --schedule schedule", 12);
     assert!(
         summary["findings"][0]["what"].as_str().unwrap().starts_with("n1 reports corruption"),
         "{summary}"

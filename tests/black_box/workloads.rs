@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::example::Example;
+use super::example::{Example, timed_episodes, until_completed};
 use super::{CommandOutput, execute, json, ordeal};
 
 /// A directory with a copy of the ticket service, which also holds the runs.
@@ -23,6 +23,10 @@ impl Fixture {
     #[track_caller]
     fn json(&self, line: &str, code: i32) -> Value {
         json(&self.run(&format!("{line} --json")).exits(code).stdout)
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.0.path().join(file), text).expect(file);
     }
 
     fn latest(&self, file: &str) -> String {
@@ -48,7 +52,9 @@ fn every_workload_is_valid_on_the_store_and_keeps_its_name() {
 #[test]
 fn the_default_mix_uses_the_whole_api_and_reads_every_node() {
     let fixture = Fixture::new();
-    let summary = fixture.json("run --faults none --nodes 3 --time 3s --seed 1", 0);
+    // The count is that of `mixed`. Each of the other parts gets about a tenth as many.
+    fixture.write("calm", &until_completed(500));
+    let summary = fixture.json("run --schedule calm --audit --nodes 3 --time 3s --seed 1", 0);
     for part in ["mixed", "listing", "watch"] {
         assert!(summary["workload"]["result"]["completed"][part].as_u64() > Some(10), "{summary}");
     }
@@ -62,16 +68,13 @@ fn the_default_mix_uses_the_whole_api_and_reads_every_node() {
 #[ignore = "long"]
 fn durable_permits_stale_reads_but_no_loss() {
     let fixture = Fixture::new();
-    let stale = fixture
-        .json("run --read-level stale --faults partition --time 4s --seed 4 --consistency-models durable", 0);
+    fixture.write("cuts", &timed_episodes("set faults partition\nset time 1s", &["depose-leader"; 2]));
+    let stale =
+        fixture.json("run --read-level stale --schedule cuts --seed 4 --consistency-models durable", 0);
     assert!(stale["workload"]["result"]["permitted"]["stale read"].as_u64() > Some(0), "{stale}");
     fixture.run("check latest").exits(0);
     fixture.run("check latest -c linearizable").exits(10);
-    fs::write(
-        fixture.0.path().join("power"),
-        "episode restart-all\n".repeat(3) + "set faults power\nset time 4s\n",
-    )
-    .unwrap();
+    fixture.write("power", &timed_episodes("set faults power\nset time 1s", &["restart-all"; 3]));
     for workload in ["mixed", "set"] {
         let line = format!(
             "run --schedule power --node-arg=--sync=never --workload {workload} --consistency-models durable"
@@ -134,7 +137,7 @@ fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
         ),
     ] {
         let fixture = Fixture::new();
-        fs::write(fixture.0.path().join(file), script).unwrap();
+        fixture.write(file, &script);
         let summary =
             fixture.json("run --system system.toml --faults none --nodes 1 --time 2s --check-time 3s", 13);
         assert!(summary["findings"].to_string().contains(expected), "{summary}");

@@ -118,7 +118,9 @@ fn successful_failed_and_unknown_operations_are_counted_separately() {
 #[test]
 fn json_is_one_object_with_a_version() {
     let node = single_node(|_| Action::Normal);
-    let (exit, report, _) = json(&node, &["--clients", "2", "--time", "200ms", "--keys", "3"]);
+    // These take 200 ms at least, and include both reads and writes.
+    let flags = ["--clients", "2", "--operations", "100", "--rate", "500", "--keys", "3"];
+    let (exit, report, _) = json(&node, &flags);
     assert_eq!(exit, Exit::Done);
     let expected = [("v", "1"), ("command", "\"bench\""), ("outcome", "\"done\""), ("clients", "2")];
     for (name, value) in expected {

@@ -78,7 +78,7 @@ fn only_current_certificates_of_the_ca_are_accepted() {
     let mut put = ordeal(["kv", "put", "k", "-", "--timeout", "30s"]);
     execute(put.current_dir(&cluster.cwd).stdin(std::fs::File::open(&value).unwrap())).exits(0);
     assert_eq!(cluster.kv(&["get", "k", "--raw"]).exits(0).stdout.len(), 1 << 20);
-    let bench = cluster.kv(&["bench", "--clients", "4", "--time", "1s", "--json"]).exits(0).stdout;
+    let bench = cluster.kv(&["bench", "--clients", "4", "--operations", "500", "--json"]).exits(0).stdout;
     assert_eq!(json(&bench)["outcome"], "done", "{bench}");
 
     std::fs::write(&value, "b\na\n").unwrap();

@@ -24,7 +24,9 @@ fn loss_and_kills_find_what_is_not_resent_or_not_stored() {
         ("broadcast", "--nemesis kill --node-count 1 --time-limit 4 --recovery-time 0", 10),
         ("lin-kv", "--nemesis kill --time-limit 4 --strict", 0),
     ];
-    concurrently(cases, |fixture, (workload, flags, code)| _ = fixture.example(workload, flags, code));
+    concurrently(cases, |fixture, (workload, flags, code)| {
+        fixture.example_until(workload, flags, 50).exits(code);
+    });
 }
 
 #[test]

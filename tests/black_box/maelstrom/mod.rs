@@ -6,6 +6,7 @@ mod faults;
 mod protocol;
 mod workloads;
 
+use std::fmt::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -22,6 +23,11 @@ static PYTHON: LazyLock<Option<String>> = LazyLock::new(|| {
     let output = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 });
+
+/// The operations that complete before a fault of [`Fixture::run_until`] begins.
+const OPERATIONS_BEFORE_FAULTS: u32 = 20;
+/// The flags of a short test of the executable `node`.
+const SHORT_TEST: &str = "maelstrom test --bin node --node-count 1 --time-limit 1 --recovery-time 0";
 
 /// A working directory in which `examples` leads to the example nodes.
 struct Fixture(tempfile::TempDir);
@@ -70,21 +76,52 @@ impl Fixture {
         execute(&mut self.command(line))
     }
 
+    /// Runs a test, and goes on after its time limit until `count` operations have completed.
+    ///
+    /// `maelstrom test` has no flag for that, so this runs its schedule with triggers, for which Ordeal extends a run.
+    fn run_until(&self, line: &str, count: u32) -> CommandOutput {
+        let mut schedule = String::new();
+        for entry in self.run(&format!("{line} --dry-run")).exits(0).stdout.lines() {
+            if let Some((start, fault)) = entry.split_once(' ')
+                && start.parse::<f64>().is_ok()
+            {
+                writeln!(schedule, "{start} on answer {OPERATIONS_BEFORE_FAULTS}: {fault}").unwrap();
+            } else {
+                writeln!(schedule, "{entry}").unwrap();
+            }
+        }
+        // The clients of Maelstrom cannot be paused.
+        writeln!(schedule, "0 on answer {count}: pause n0 for 0").unwrap();
+        std::fs::write(self.path("schedule"), schedule).unwrap();
+        self.run("run --schedule schedule")
+    }
+
     /// Runs a short test of the executable `node`.
     fn test(&self, flags: &str) -> CommandOutput {
-        self.run(&format!(
-            "maelstrom test --bin node --node-count 1 --time-limit 1 --recovery-time 0 {flags}"
-        ))
+        self.run(&format!("{SHORT_TEST} {flags}"))
+    }
+
+    /// Like [`Fixture::test`], until `count` operations have completed.
+    fn test_until(&self, flags: &str, count: u32) -> CommandOutput {
+        self.run_until(&format!("{SHORT_TEST} {flags}"), count)
     }
 
     /// Runs a short test of a workload's example, and returns its result.
     #[track_caller]
     fn example(&self, workload: &str, flags: &str, code: i32) -> Value {
-        let bin = workload.replace('-', "_");
-        let defaults = "--node-count 3 --time-limit 2 --rate 100 --recovery-time 2 --seed 1 --json";
-        let line = format!("maelstrom test -w {workload} --bin examples/{bin}.py {defaults} {flags}");
-        json(&self.run(&line).exits(code).stdout)
+        json(&self.run(&format!("{} --json", example_line(workload, flags))).exits(code).stdout)
     }
+
+    /// Runs a short test of a workload's example, until `count` operations have completed.
+    fn example_until(&self, workload: &str, flags: &str, count: u32) -> CommandOutput {
+        self.run_until(&example_line(workload, flags), count)
+    }
+}
+
+fn example_line(workload: &str, flags: &str) -> String {
+    let bin = workload.replace('-', "_");
+    let defaults = "--node-count 3 --time-limit 2 --rate 100 --recovery-time 2 --seed 1";
+    format!("maelstrom test -w {workload} --bin examples/{bin}.py {defaults} {flags}")
 }
 
 /// Runs cases at the same time, each in a fixture of its own, because they mostly wait.

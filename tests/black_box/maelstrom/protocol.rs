@@ -90,7 +90,7 @@ fn refusing_requests_is_not_valid() {
          if (id := next(ids)) % 2: raise RpcError(11)\n    return {'id': id}",
     );
     fixture.test("-w unique-ids --rate 100 --availability 0.4").exits(0);
-    fixture.test("-w unique-ids --rate 100 --availability total").exits(15);
+    fixture.test_until("-w unique-ids --rate 100 --availability total", 2).exits(15);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn only_an_indefinite_error_may_have_taken_effect() {
              if len(deltas) % 2: raise RpcError({code})\n\
              @node.handler\nasync def read(_):\n    return {{'value': sum(deltas)}}"
         ));
-        fixture.test("-w g-counter --rate 100").exits(exit);
+        fixture.test_until("-w g-counter --rate 100", 20).exits(exit);
     });
 }
 
@@ -122,7 +122,7 @@ fn a_request_may_be_forwarded_under_the_name_of_its_client() {
     let Some(fixture) = Fixture::new() else { return };
     let forward = r#"/"dest":"n1".*"type":"echo"/ { s/"dest":"n1"/"dest":"n0"/; b }; s/"src""#;
     fixture.script(&SED.replace(r#"s/"src""#, forward));
-    fixture.test("-w echo --node-count 2 --rate 50").exits(0);
+    fixture.test_until("-w echo --node-count 2 --rate 50", 20).exits(0);
     let log = fixture.latest("messages.log");
     assert!(log.lines().any(|line| line.split_whitespace().skip(2).take(2).eq(["n1", "n0"])), "{log}");
 }

@@ -44,7 +44,9 @@ fn every_node_gets_every_kind_of_operation() {
         ("kafka", "--concurrency 1 --key-count 1 --max-writes-per-key 1000", 3 * 4),
     ];
     concurrently(cases, |fixture, (workload, flags, count)| {
-        fixture.example(workload, &format!("{flags} --rate 500 --time-limit 3 --recovery-time 0"), 0);
+        fixture
+            .example_until(workload, &format!("{flags} --rate 500 --time-limit 3 --recovery-time 0"), 300)
+            .exits(0);
         let pairs = BTreeSet::from_iter(
             events(fixture, "invoke").iter().map(|it| format!("{} {}", it["node"], it["f"])),
         );
@@ -55,7 +57,7 @@ fn every_node_gets_every_kind_of_operation() {
 #[test]
 fn a_counter_that_only_grows_gets_two_reads_for_each_add() {
     let Some(fixture) = Fixture::new() else { return };
-    fixture.example("g-counter", "--node-count 1 --rate 1000 --recovery-time 0", 0);
+    fixture.example_until("g-counter", "--node-count 1 --rate 1000 --recovery-time 0", 500).exits(0);
     let events = events(&fixture, "invoke");
     let percent = 100 * events.iter().filter(|event| event["f"] == "read").count() / events.len();
     assert!((58..76).contains(&percent), "{percent}% of {}", events.len());
@@ -80,7 +82,7 @@ fn every_example_passes_even_the_strict_checks() {
 #[ignore = "long"]
 fn every_bug_has_a_counterexample() {
     concurrently(WORKLOADS, |fixture, (workload, flags, counterexample)| {
-        fixture.example(workload, &format!("{flags} broken"), 10);
+        fixture.example_until(workload, &format!("{flags} broken"), 100).exits(10);
         let shown = fixture.run("show latest").stdout;
         assert!(shown.contains(counterexample), "{shown}");
     });
