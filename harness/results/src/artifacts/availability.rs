@@ -119,16 +119,16 @@ impl Availability {
         Availability { worst, faults, faults_count }
     }
 
-    /// Splits `worst` by the faults' true kinds. If not all faults are listed, the released kinds remain.
+    /// Splits `worst` by the faults' true kinds. If not all faults are listed, their categories remain.
     pub fn worst_by_kind(&self, logged: &LoggedKinds) -> Vec<WorstOfKind> {
         let mut rows = Vec::new();
-        for released in &self.worst {
-            let kinds = logged.counted_as(released.kind);
+        for worst in &self.worst {
+            let kinds = logged.counted_as(worst.kind);
             if self.faults.len() < self.faults_count || kinds.iter().all(FaultKind::is_base) {
                 rows.push(WorstOfKind {
-                    kind: released.kind,
-                    faults: released.faults,
-                    metrics: released.metrics,
+                    kind: worst.kind,
+                    faults: worst.faults,
+                    metrics: worst.metrics,
                 });
                 continue;
             }

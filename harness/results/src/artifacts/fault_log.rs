@@ -32,7 +32,7 @@ pub struct VerifiedFault {
     pub links: BTreeSet<Link>,
 }
 
-/// The released [`Event`] has only the released kind.
+/// An [`Event`] has only the category.
 #[derive(serde::Serialize)]
 struct FaultEvent<'a> {
     #[serde(flatten)]
@@ -130,9 +130,9 @@ impl LoggedKinds {
         LoggedKinds(kinds)
     }
 
-    /// Returns the kind of a fault. The logs of the first releases have only its `released` kind.
-    pub fn of(&self, number: usize, released: FaultKind) -> FaultKind {
-        self.0.get(&number).copied().unwrap_or(released)
+    /// Returns the kind of a fault. Some stored logs have only its category.
+    pub fn of(&self, number: usize, category: FaultKind) -> FaultKind {
+        self.0.get(&number).copied().unwrap_or(category)
     }
 
     /// Returns the kinds of all faults, skipped or not.
@@ -141,8 +141,8 @@ impl LoggedKinds {
     }
 
     /// Returns the kinds behind a count of the summary.
-    pub fn counted_as(&self, released: FaultKind) -> KindSet {
-        let logged = self.all().filter(|kind| kind.category() == released);
-        if logged.is_empty() { KindSet::bases_of(&[released]) } else { logged }
+    pub fn counted_as(&self, category: FaultKind) -> KindSet {
+        let logged = self.all().filter(|kind| kind.category() == category);
+        if logged.is_empty() { KindSet::bases_of(&[category]) } else { logged }
     }
 }

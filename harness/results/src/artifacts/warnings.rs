@@ -1,6 +1,6 @@
 //! `warnings.json`: what was plainly wrong in a run without deciding its verdict, each with its evidence.
 //!
-//! The released `warnings` of a summary start with the sentences of these.
+//! The `warnings` of a summary start with the sentences of these.
 
 use ordeal_base::node_id::NodeId;
 use serde::{Deserialize, Serialize};
