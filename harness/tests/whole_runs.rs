@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use fake_store::{Bug, FakeStore};
 use ordeal_base::latch::Latch;
+use ordeal_base::node_id::NodeId;
 use ordeal_harness_store::scenario::{ScenarioContext, find, perform};
 use ordeal_history::Budget;
 use ordeal_lab as lab;
@@ -20,12 +21,16 @@ use ordeal_lab::{Choice, LabKind, NetChoice};
 use ordeal_output::exit::Cause;
 use ordeal_output::interrupt::Interrupt;
 use ordeal_output::progress::Screen;
+use ordeal_plan::{Entry, Fault, Trigger, Victims};
 use ordeal_plan::{FaultKind, Options, ReadLevel, Settings, WorkloadName, draw};
 use ordeal_report::text;
 use ordeal_results::artifacts::{Event, RunResult, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
 use ordeal_results::verdict::{RunFacts, conclude};
 use ordeal_run::spec::{Checks, Environment, TestSpec};
 use ordeal_system::System;
+
+/// Each bug of the fake store shows within this many operations.
+const ENOUGH_OPERATIONS: u64 = 200;
 
 const CASES: [(&str, fn()); 37] = [
     ("a_healthy_register_is_valid", || healthy(WorkloadName::REGISTER)),
@@ -98,13 +103,21 @@ fn main() -> ExitCode {
 struct Case {
     settings: Settings,
     checks: Checks,
+    /// The last fault waits for this many operations, and the run for it, however slow the machine is.
+    operations: Option<u64>,
     store: PathBuf,
 }
 
 impl Case {
     fn run(&self, system: Arc<dyn System>) -> anyhow::Result<Summary> {
         let environment = Environment { net: NetChoice::Proxy, ..Environment::at(self.store.clone()) };
-        let entries = draw(&self.settings).entries;
+        let mut entries = draw(&self.settings).entries;
+        if let Some(count) = self.operations {
+            let mut last =
+                entries.pop().unwrap_or(Entry::timed(0, 0, Fault::pause(Victims::Nodes(vec![NodeId(1)]))));
+            last.trigger = Some(Trigger::Answered(count));
+            entries.push(last);
+        }
         let spec =
             TestSpec::new(Arc::new(system), Options::default(), self.settings.clone(), &entries, environment);
         let mut spec = spec.map_err(|failure| failure.error)?;
@@ -127,6 +140,7 @@ fn config(store: &Path, workload: WorkloadName) -> Case {
     Case {
         store: store.to_owned(),
         checks: Checks::default(),
+        operations: None,
         settings: Settings {
             seed: 7,
             nodes: 3,
@@ -184,7 +198,7 @@ fn refuses_changes() {
 
 fn healthy(workload: WorkloadName) {
     let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path(), workload);
+    let config = Case { operations: Some(ENOUGH_OPERATIONS), ..config(dir.path(), workload) };
     let summary = run_fake(&config, Bug::None);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 0), "{summary:#?}");
     assert!(summary.operations.completed > 100, "{summary:#?}");
@@ -207,6 +221,7 @@ fn bank(bug: Bug, names: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path(), WorkloadName::BANK);
     config.settings.faults = vec![];
+    config.operations = Some(ENOUGH_OPERATIONS);
     let summary = run_fake(&config, bug);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
     let kinds: Vec<&str> = summary.anomalies.iter().map(|anomaly| anomaly.kind.as_str()).collect();
@@ -218,6 +233,7 @@ fn stale_reads() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path(), WorkloadName::REGISTER);
     config.settings.faults = vec![FaultKind::Partition];
+    config.operations = Some(ENOUGH_OPERATIONS);
     let summary = run_fake(&config, Bug::StaleReads);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
     let html = check_stored(&config, &summary);
@@ -340,10 +356,10 @@ fn fast_recovery() {
     assert_eq!(recheck(dir.path()), ExitCode::SUCCESS);
 }
 
-/// Runs until the first violation, if there is one.
+/// Runs until the first violation. The time is only a limit.
 fn until_violation(store: &Path, bug: Bug) -> (Case, Summary) {
     let mut config = config(store, WorkloadName::REGISTER);
-    config.settings.time_ms = 10_000;
+    config.settings.time_ms = 120_000;
     config.settings.faults = vec![];
     config.checks.stop_at_violation = true;
     let summary = run_fake(&config, bug);
@@ -373,6 +389,7 @@ fn not_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path(), WorkloadName::REGISTER);
     config.checks.stop_at_violation = true;
+    config.operations = Some(ENOUGH_OPERATIONS);
     let summary = run_fake(&config, Bug::None);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 0), "{summary:#?}");
     assert_eq!(summary.stopped, None);

@@ -125,11 +125,7 @@ impl Availability {
         for worst in &self.worst {
             let kinds = logged.counted_as(worst.kind);
             if self.faults.len() < self.faults_count || kinds.iter().all(FaultKind::is_base) {
-                rows.push(WorstOfKind {
-                    kind: worst.kind,
-                    faults: worst.faults,
-                    metrics: worst.metrics,
-                });
+                rows.push(WorstOfKind { kind: worst.kind, faults: worst.faults, metrics: worst.metrics });
                 continue;
             }
             for kind in kinds.iter() {
