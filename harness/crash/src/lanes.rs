@@ -1,8 +1,8 @@
 //! Draws a timeline as SVG, with a lane for each path. Its steps are in order, and not to scale.
 
-use std::fmt::{self, Write};
-
-use ordeal_output::escape::{Escaped, tail};
+use maud::{Markup, html};
+use ordeal_output::escape::tail;
+use ordeal_report::markup::Text;
 
 use super::timeline::{Step, StepKind};
 
@@ -26,8 +26,27 @@ const LEGEND: [(StepKind, &str); 8] = [
     (StepKind::Acknowledgement, "acknowledgement"),
 ];
 
-/// Writes the drawing, its legend and its steps as a table. `end` labels the line after the last step.
-pub(super) fn draw(out: &mut String, steps: &[Step], end: &str) -> fmt::Result {
+/// Returns the drawing, its legend and its steps as a table. `end` labels the line after the last step.
+pub(super) fn draw(steps: &[Step], end: &str) -> Markup {
+    html! {
+        div.lanes tabindex="0" { (drawing(steps, end)) }
+        (legend(steps))
+        details {
+            summary { "These steps as a table" }
+            table {
+                tr { th { "Call" } th { "Step" } }
+                @for step in steps {
+                    tr class=[step.lost.then_some("shows")] {
+                        td { (numbers(step)) }
+                        td { (Text(&step.text)) @if step.lost { ": lost" } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn drawing(steps: &[Step], end: &str) -> Markup {
     let mut paths: Vec<&str> = Vec::new();
     for path in steps.iter().flat_map(|step| step.from.iter().chain(&step.path)) {
         paths.extend((!paths.contains(&path.as_str())).then_some(path.as_str()));
@@ -46,74 +65,61 @@ pub(super) fn draw(out: &mut String, steps: &[Step], end: &str) -> fmt::Result {
     let step_width = (STEPS_WIDTH / steps.len().max(1)).clamp(STEP_WIDTH_MIN, STEP_WIDTH_MAX);
     let right = left + steps.len() * step_width + END_WIDTH / 2;
     let (width, height) = (right + END_WIDTH, TOP + labels.len() * LANE_HEIGHT);
-    write!(
-        out,
-        "<div class=lanes tabindex=0><svg role=img aria-label='The calls in their order' viewBox='0 0 {width} {height}' \
-         style='max-width:{}px;min-width:{}px'>",
-        width * 5 / 4,
-        width * 3 / 4
-    )?;
-    for (lane, label) in labels.iter().enumerate() {
-        let y = middle(lane);
-        write!(
-            out,
-            "<text x=2 y={}>{}</text><path class=rule d='M{left} {y}H{right}'/>",
-            y + 4,
-            Escaped(label)
-        )?;
-    }
+    let mut marks = Vec::new();
     let mut free_from = left.saturating_sub(END_WIDTH);
     for (at, step) in steps.iter().enumerate() {
         let x = left + at * step_width + step_width / 2;
         if let Some((first, _)) = step.calls {
             let half = (first.to_string().len() + 1) * CHAR_WIDTH / 2;
             if x >= free_from + half && x + half + END_WIDTH / 2 <= right {
-                write!(out, "<text class=time x={x} y=12>{first}</text>")?;
+                marks.push(html! { text.time x=(x) y="12" { (first) } });
                 free_from = x + half;
             }
         }
         let y = y_of(step.path.as_ref());
-        write!(out, "<g class='{}'><title>{}</title>", class(step.kind, step.lost), Escaped(&caption(step)))?;
-        if matches!(step.kind, StepKind::Acknowledgement | StepKind::Mark | StepKind::Gap) {
-            write!(out, "<path class=through d='M{x} {TOP}V{height}'/>")?;
-        }
-        if step.from.is_some() {
-            write!(out, "<path d='M{x} {}V{y}'/>", y_of(step.from.as_ref()))?;
-        }
-        write!(out, "<path d='M{x} {y}{}'/></g>", shape(step.kind))?;
+        marks.push(html! {
+            g class=(class(step.kind, step.lost)) {
+                title { (Text(caption(step))) }
+                @if matches!(step.kind, StepKind::Acknowledgement | StepKind::Mark | StepKind::Gap) {
+                    path.through d=(format!("M{x} {TOP}V{height}")) {}
+                }
+                @if step.from.is_some() { path d=(format!("M{x} {}V{y}", y_of(step.from.as_ref()))) {} }
+                path d=(format!("M{x} {y}{}", shape(step.kind))) {}
+            }
+        });
     }
-    write!(
-        out,
-        "<path class='end {end}' d='M{right} 16V{height}'/><text class='time name' x={right} y=12>{end}</text></svg></div>"
-    )?;
-    write_legend(out, steps)?;
-    out.push_str("<details><summary>These steps as a table</summary><table><tr><th>Call<th>Step");
-    for step in steps {
-        let (class, lost) = if step.lost { (" class=shows", ": lost") } else { ("", "") };
-        write!(out, "<tr{class}><td>{}<td>{}{lost}", numbers(step), Escaped(&step.text))?;
+    let style = format!("max-width:{}px;min-width:{}px", width * 5 / 4, width * 3 / 4);
+    html! {
+        svg role="img" aria-label="The calls in their order" viewBox={ "0 0 " (width) " " (height) } style=(style) {
+            @for (lane, label) in labels.iter().enumerate() {
+                @let y = middle(lane);
+                text x="2" y=(y + 4) { (Text(label)) }
+                path.rule d=(format!("M{left} {y}H{right}")) {}
+            }
+            @for mark in marks { (mark) }
+            path class={ "end " (end) } d=(format!("M{right} 16V{height}")) {}
+            text.time.name x=(right) y="12" { (end) }
+        }
     }
-    out.push_str("</table></details>\n");
-    Ok(())
 }
 
-fn write_legend(out: &mut String, steps: &[Step]) -> fmt::Result {
+fn legend(steps: &[Step]) -> Markup {
     let has = |kind| steps.iter().any(|step| step.kind == kind);
     let kinds = LEGEND.into_iter().filter(|(kind, _)| has(*kind)).map(|(kind, name)| (kind, false, name));
     let lost = steps.iter().find(|step| step.lost).map(|step| (step.kind, true, "lost in the crash"));
-    out.push_str("<p class='lanes legend'>");
-    for (kind, is_lost, name) in kinds.chain(lost) {
-        let class = class(kind, is_lost);
-        write!(
-            out,
-            "<span><svg viewBox='0 0 20 20'><g class='{class}'><path d='M10 10{}'/></g></svg>{name}</span>",
-            shape(kind)
-        )?;
+    html! {
+        p.lanes.legend {
+            @for (kind, is_lost, name) in kinds.chain(lost) {
+                span {
+                    svg viewBox="0 0 20 20" {
+                        g class=(class(kind, is_lost)) { path d={ "M10 10" (shape(kind)) } {} }
+                    }
+                    (name)
+                }
+            }
+            @if has(StepKind::Gap) { span { "A grey bar stands for calls that are left out." } }
+        }
     }
-    if has(StepKind::Gap) {
-        out.push_str("<span>A grey bar stands for calls that are left out.</span>");
-    }
-    out.push_str("</p>");
-    Ok(())
 }
 
 /// Returns a path that begins at the centre of the mark.

@@ -4,7 +4,10 @@ use std::fmt;
 
 pub use ordeal_base::text::head;
 
-/// Escapes text for HTML and SVG, in content and attributes. Control characters become a box.
+/// Escapes text for HTML and XML, in content and attributes. Control characters, which XML forbids, become a box.
+///
+/// This is the one form that external text has in pages and JUnit files, so secrets are also searched for in this
+/// form. Pages use it through `ordeal_report::markup::Text`.
 pub struct Escaped<'a>(pub &'a str);
 
 impl fmt::Display for Escaped<'_> {

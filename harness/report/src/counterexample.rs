@@ -1,25 +1,25 @@
 //! A counterexample as a table, and as a static drawing for readers without JavaScript.
 
 use std::collections::HashSet;
-use std::fmt::Write;
 
+use maud::{Markup, html};
 use ordeal_base::text::head;
 use ordeal_history::History;
 use ordeal_history::check::{Analysis, isolation};
 use ordeal_history::display::Excerpts;
-use ordeal_output::escape::Escaped;
 use ordeal_results::artifacts::AnomalyRecord;
 use ordeal_results::verdict::{Failing, full_stop};
 use serde::Serialize;
 
 use super::bands::Band;
 use super::entry::{Entry, class};
-use super::markup::{self, SENTENCE_CHARS, cell};
-use super::svg::{Axis, BandRows, WIDTH, open};
+use super::markup::{self, SENTENCE_CHARS, Text, cell};
+use super::svg::{self, Axis, BandRows, WIDTH, rounded};
 use super::table::{Context, is_logical};
 
 /// A long counterexample is shown by its culprit and its last operations, the same that the timeline pins.
 const ROWS_MAX: usize = 12;
+const COLUMNS: [&str; 6] = ["operation", "client", "invoked", "completed", "call and result", "node"];
 const REASONS_MAX: usize = 60;
 const ROW_HEIGHT: f64 = 40.0;
 const TABLE_CHARS: usize = 160;
@@ -62,7 +62,7 @@ impl Counterexample {
         Some(Self { open: open.clone(), ..Self::new(&title, sentence, counterexample.clone(), explanation) })
     }
 
-    pub fn section(&self, page: &mut String, entries: &[&dyn Entry], context: &Context) {
+    pub fn section(&self, entries: &[&dyn Entry], context: &Context) -> Markup {
         let ids: HashSet<u64> = self.operations.iter().copied().collect();
         let mut rows: Vec<&dyn Entry> =
             entries.iter().copied().filter(|op| ids.contains(&op.facts().id)).collect();
@@ -70,20 +70,20 @@ impl Counterexample {
         let last = rows.split_off(rows.len().saturating_sub(ROWS_MAX));
         rows.retain(|op| self.operations.first() == Some(&op.facts().id));
         rows.extend(last);
-        let _ = writeln!(
-            page,
-            "<section id=\"proof\"><h2>Counterexample: {}</h2>\n<noscript>{}</noscript><table><thead><tr><th>operation</th>\
-             <th>client</th><th>invoked</th><th>completed</th><th>call and result</th><th>node</th></tr></thead><tbody>",
-            cell(&self.title),
-            self.draw(&rows, &context.bands),
-        );
         let excerpts = self.excerpts(&rows, TABLE_CHARS);
         let is_logical = is_logical(entries);
-        rows.iter().for_each(|&op| self.row(page, op, &excerpts, context, is_logical));
-        page.push_str("</tbody></table>\n");
-        markup::omitted(page, ids.len(), rows.len());
-        markup::items(page, &self.reasons, self.reasons.len());
-        page.push_str("</section>\n");
+        html! {
+            section #proof {
+                h2 { "Counterexample: " (cell(&self.title)) }
+                noscript { (self.draw(&rows, &context.bands)) }
+                table {
+                    thead { tr { @for name in COLUMNS { th { (name) } } } }
+                    tbody { @for &op in &rows { (self.row(op, &excerpts, context, is_logical)) } }
+                }
+                (markup::omitted(ids.len(), rows.len()))
+                (markup::items(&self.reasons, self.reasons.len()))
+            }
+        }
     }
 
     fn new(title: &str, sentence: &str, operations: Vec<u64>, reasons: &[String]) -> Self {
@@ -109,61 +109,61 @@ impl Counterexample {
         Excerpts::new(rows.iter().flat_map(|&op| op.values()), &explanation, chars_max)
     }
 
-    fn row(
-        &self,
-        page: &mut String,
-        op: &dyn Entry,
-        excerpts: &Excerpts<'_>,
-        context: &Context,
-        is_logical: bool,
-    ) {
+    fn row(&self, op: &dyn Entry, excerpts: &Excerpts<'_>, context: &Context, is_logical: bool) -> Markup {
         let facts = op.facts();
         let time = |ns: u64| match is_logical {
             true => ns.to_string(),
             false => format!("{}.{:06} s", ns / 1_000_000_000, ns / 1_000 % 1_000_000),
         };
         let (class, marker) = self.marks(facts.id);
-        let origin = context.origins.describe(facts.id).map(|it| format!(" <span class=\"dim\">{it}</span>"));
-        let _ = writeln!(
-            page,
-            "<tr class=\"{class}\"><td>{marker}#{}{}</td><td>c{}</td><td>{}</td><td>{}</td><td class=\"what\">{}{}</td><td>{}</td></tr>",
-            facts.id,
-            origin.unwrap_or_default(),
-            facts.client,
-            time(facts.invoked_ns),
-            facts.returned_ns.map_or("never".to_owned(), time),
-            markup::sentence(&op.text(excerpts)),
-            if self.open.contains(&facts.id) { " (whether or not it took effect)" } else { "" },
-            cell(&context.names.label_of(facts.node.unwrap_or_default())),
-        );
+        html! {
+            tr class=(class) {
+                td {
+                    (marker) "#" (facts.id)
+                    @if let Some(origin) = context.origins.describe(facts.id) { " " span.dim { (Text(origin)) } }
+                }
+                td { "c" (facts.client) }
+                td { (time(facts.invoked_ns)) }
+                td { (facts.returned_ns.map_or("never".to_owned(), time)) }
+                td.what {
+                    (markup::sentence(&op.text(excerpts)))
+                    @if self.open.contains(&facts.id) { " (whether or not it took effect)" }
+                }
+                td { (cell(&context.names.label_of(facts.node.unwrap_or_default()))) }
+            }
+        }
     }
 
-    fn draw(&self, rows: &[&dyn Entry], bands: &[Band]) -> String {
+    fn draw(&self, rows: &[&dyn Entry], bands: &[Band]) -> Markup {
         let excerpts = self.excerpts(rows, LABEL_CHARS / 3);
         let axis = Axis::around(rows);
         let bands = BandRows::new(axis, bands);
         let bottom = bands.height() + rows.len() as f64 * ROW_HEIGHT;
-        let mut svg = open(bottom + 20.0, "the operations of the counterexample over time");
-        bands.draw(&mut svg, bottom);
-        axis.draw(&mut svg, bands.height(), bottom);
-        for (row, op) in rows.iter().enumerate() {
-            let facts = op.facts();
-            let (left, right) = (axis.x(facts.invoked_ns), axis.x(facts.end_ns()));
-            let (x, anchor) = if left > WIDTH / 2.0 { (right, "end") } else { (left, "start") };
-            let (emphasis, marker) = self.marks(facts.id);
-            let _ = write!(
-                svg,
-                "<g class=\"op {emphasis}\" transform=\"translate(0 {:.0})\"><text class=\"lane\" y=\"30\">c{}</text>\
-                 <rect class=\"{}\" x=\"{left:.1}\" y=\"19\" width=\"{:.1}\" height=\"14\"/>\
-                 <text x=\"{x:.1}\" y=\"14\" text-anchor=\"{anchor}\">{marker}#{} {}</text></g>",
-                bands.height() + row as f64 * ROW_HEIGHT,
-                facts.client,
-                class(facts.status),
-                (right - left).max(2.0),
-                facts.id,
-                Escaped(&head(&op.text(&excerpts), LABEL_CHARS)),
-            );
+        let content = html! {
+            (bands.draw(bottom))
+            (axis.draw(bands.height(), bottom))
+            @for (row, &op) in rows.iter().enumerate() {
+                (self.draw_operation(op, &excerpts, axis, bands.height() + row as f64 * ROW_HEIGHT))
+            }
+        };
+        svg::drawing(bottom + 20.0, "the operations of the counterexample over time", &content)
+    }
+
+    fn draw_operation(&self, op: &dyn Entry, excerpts: &Excerpts<'_>, axis: Axis, top: f64) -> Markup {
+        let facts = op.facts();
+        let left = axis.x(facts.invoked_ns);
+        let right = axis.x(facts.end_ns());
+        let width = (right - left).max(2.0);
+        let (x, anchor) = if left > WIDTH / 2.0 { (right, "end") } else { (left, "start") };
+        let (emphasis, marker) = self.marks(facts.id);
+        html! {
+            g class={ "op " (emphasis) } transform={ "translate(0 " (top) ")" } {
+                text.lane y="30" { "c" (facts.client) }
+                rect class=(class(facts.status)) x=(rounded(left)) y="19" width=(rounded(width)) height="14" {}
+                text x=(rounded(x)) y="14" text-anchor=(anchor) {
+                    (marker) "#" (facts.id) " " (Text(head(&op.text(excerpts), LABEL_CHARS)))
+                }
+            }
         }
-        svg + "</svg>"
     }
 }

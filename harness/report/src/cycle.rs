@@ -1,15 +1,13 @@
 //! Draws isolation anomalies: a column of transactions, joined by the explained edges of their cycle.
 
-use std::fmt::Write;
-
+use maud::{Markup, html};
 use ordeal_base::text::head;
 use ordeal_history::check::isolation::{Anomaly, Dependency, Participant};
 use ordeal_history::formats::Origins;
-use ordeal_output::escape::Escaped;
 use ordeal_results::verdict::full_stop;
 
-use super::markup::{self, SENTENCE_CHARS, cell};
-use super::svg::{WIDTH, open};
+use super::markup::{self, SENTENCE_CHARS, Text, cell};
+use super::svg::{self, WIDTH};
 
 /// A longer cycle is drawn in part.
 const TRANSACTIONS_MAX: usize = 24;
@@ -21,27 +19,25 @@ const BOX_X: f64 = 48.0;
 const ARROW_X: f64 = 84.0;
 const REASON_X: f64 = 180.0;
 
-/// Writes the anomaly that the headline names.
-pub(super) fn section(page: &mut String, anomaly: &Anomaly, origins: &Origins) {
-    let _ = writeln!(page, "<section id=\"proof\"><h2>Counterexample: {}</h2>", cell(&anomaly.kind));
-    draw_cycle(page, anomaly, origins);
-    page.push_str("</section>\n");
-}
-
-/// Writes further anomalies, each folded.
-pub(super) fn others(page: &mut String, anomalies: &[Anomaly], origins: &Origins) {
-    if !anomalies.is_empty() {
-        page.push_str("<h2>More anomalies</h2>\n");
-    }
-    for examples in anomalies.chunk_by(|one, other| one.kind == other.kind) {
-        let _ = writeln!(page, "<details><summary>{}</summary>", cell(&examples[0].kind));
-        examples.iter().for_each(|anomaly| draw_cycle(page, anomaly, origins));
-        page.push_str("</details>\n");
+/// Returns the anomaly that the headline names, and the others, each folded.
+pub(super) fn section(first: &Anomaly, others: &[Anomaly], origins: &Origins) -> Markup {
+    html! {
+        section #proof {
+            h2 { "Counterexample: " (cell(&first.kind)) }
+            (draw_cycle(first, origins))
+        }
+        @if !others.is_empty() { h2 { "More anomalies" } }
+        @for examples in others.chunk_by(|one, other| one.kind == other.kind) {
+            details {
+                summary { (cell(&examples[0].kind)) }
+                @for anomaly in examples { (draw_cycle(anomaly, origins)) }
+            }
+        }
     }
 }
 
-fn draw_cycle(page: &mut String, anomaly: &Anomaly, origins: &Origins) {
-    let mut column = Column { svg: String::new(), y: 2.0 };
+fn draw_cycle(anomaly: &Anomaly, origins: &Origins) -> Markup {
+    let mut column = Column { shapes: Vec::new(), y: 2.0 };
     for (at, txn) in anomaly.transactions.iter().enumerate().take(TRANSACTIONS_MAX) {
         column.transaction(txn, origins.describe(txn.id), at == 0);
         match anomaly.cycle.get(at) {
@@ -50,18 +46,16 @@ fn draw_cycle(page: &mut String, anomaly: &Anomaly, origins: &Origins) {
         }
     }
     let sentence = full_stop(&head(&anomaly.sentence, SENTENCE_CHARS));
-    markup::note(page, &sentence);
-    let _ = writeln!(
-        page,
-        "<div class=\"wide\" tabindex=\"0\">{}<g class=\"cycle\">{}</g></svg></div>",
-        open(column.y + 4.0, &sentence),
-        column.svg
-    );
-    markup::omitted(page, anomaly.transactions.len(), TRANSACTIONS_MAX);
+    let cycle = html! { g.cycle { @for shape in &column.shapes { (shape) } } };
+    html! {
+        (markup::note(&sentence))
+        div.wide tabindex="0" { (svg::drawing(column.y + 4.0, &sentence, &cycle)) }
+        (markup::omitted(anomaly.transactions.len(), TRANSACTIONS_MAX))
+    }
 }
 
 struct Column {
-    svg: String,
+    shapes: Vec<Markup>,
     /// The bottom of what has been drawn.
     y: f64,
 }
@@ -69,14 +63,10 @@ struct Column {
 impl Column {
     fn transaction(&mut self, txn: &Participant, origin: Option<String>, is_first: bool) {
         let lines = wrap(&txn.operations.join(" "));
-        let _ = write!(
-            self.svg,
-            "<rect class=\"txn{}\" x=\"{BOX_X}\" y=\"{}\" width=\"{}\" height=\"{}\" rx=\"6\"/>",
-            if is_first { " shows" } else { "" },
-            self.y,
-            WIDTH - BOX_X - 2.0,
-            (lines.len() + 1) as f64 * LINE_HEIGHT + 10.0,
-        );
+        let height = (lines.len() + 1) as f64 * LINE_HEIGHT + 10.0;
+        self.shapes.push(html! {
+            rect.txn.shows[is_first] x=(BOX_X) y=(self.y) width=(WIDTH - BOX_X - 2.0) height=(height) rx="6" {}
+        });
         let title = Vec::from_iter(std::iter::once(txn.title()).chain(origin)).join(", ");
         self.text(BOX_X + 12.0, "name", &[head(&title, LINE_CHARS)]);
         self.text(BOX_X + 12.0, "", &lines);
@@ -92,30 +82,25 @@ impl Column {
             true => format!("H{RETURN_X}V24H{BOX_X}m-9 -5l9 5l-9 5"),
             false => "m-5 -9l5 9l5 -9".to_owned(),
         };
-        let _ = write!(
-            self.svg,
-            "<g class=\"edge {kind}\"><path d=\"M{ARROW_X} {top}V{}{end}\"/><text x=\"{}\" y=\"{}\">{kind}</text></g>",
-            self.y,
-            ARROW_X + 12.0,
-            top + 10.0 + LINE_HEIGHT,
-            kind = edge.kind,
-        );
+        self.shapes.push(html! {
+            g class={ "edge " (edge.kind) } {
+                path d=(format!("M{ARROW_X} {top}V{}{end}", self.y)) {}
+                text x=(ARROW_X + 12.0) y=(top + 10.0 + LINE_HEIGHT) { (edge.kind) }
+            }
+        });
     }
 
     fn text(&mut self, x: f64, class: &str, lines: &[String]) {
         for line in lines {
             self.y += LINE_HEIGHT;
-            let _ = write!(
-                self.svg,
-                "<text class=\"{class}\" x=\"{x}\" y=\"{}\">{}</text>",
-                self.y,
-                Escaped(line)
-            );
+            self.shapes.push(html! { text class=(class) x=(x) y=(self.y) { (Text(line)) } });
         }
     }
 }
 
 /// Breaks text into lines at spaces. SVG does not wrap text itself.
+///
+/// A long word is cut with `…`. `textwrap` would split it over lines, where a secret in it is not found and masked.
 fn wrap(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in head(text, SENTENCE_CHARS).split_inclusive(' ') {

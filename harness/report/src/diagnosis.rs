@@ -1,13 +1,12 @@
 //! The diagnosis of a failure, as one screen of text and as the first section of the page.
 
-use std::fmt::Write;
-
+use maud::{Markup, html};
 use ordeal_base::text::head;
 use ordeal_history::display::{counted, moment, printable, shell_word};
 use ordeal_results::artifacts::{Diagnosis, Effect, Incident, LogLine, RareLine, RunDir};
 use ordeal_results::verdict::log_templates;
 
-use super::markup::{cell, sentence};
+use super::markup::{self, cell, sentence};
 
 /// The characters of a log line that are shown.
 const MESSAGE_CHARS: usize = 120;
@@ -101,73 +100,92 @@ pub(super) fn logs_command(diagnosis: &Diagnosis, run: &RunDir, name: &str) -> S
     format!("{command} --around {}.{:03}s --window {window_s}s", middle_ms / 1_000, middle_ms % 1_000)
 }
 
-/// Writes three columns, whose entries lead to their place in the log pane.
-pub(super) fn section(page: &mut String, diagnosis: &Diagnosis) {
-    let at = |at_ns: u64| format!("data-log-at=\"{}\"", at_ns / 1_000);
-    let item = |target: &str, label: &str, text: &str| {
-        format!(
-            "<li><a href=\"#log-pane\" {target}><b>{}</b> {}</a></li>",
-            cell(label),
-            sentence(&printable(text))
-        )
+/// Returns three columns, whose entries lead to their place in the log pane.
+pub(super) fn section(diagnosis: &Diagnosis) -> Markup {
+    let data_title = diagnosis.effect.map_or("The data".to_owned(), |it| format!("The data: {it}"));
+    let summary = html! {
+        @if effect(diagnosis).is_some() { p { (sentence(&printable(&diagnosis.sentence))) } }
     };
+    let has_times = diagnosis.rare_lines.iter().all(|rare| rare.line.at_ns.is_some());
+    let logs_title = if has_times { "In the logs" } else { "In the logs (no times were recorded)" };
+    let columns = [
+        (data_title, summary, data_items(diagnosis)),
+        (format!("Until {}", moment(diagnosis.until_ns)), Markup::default(), event_items(diagnosis)),
+        (logs_title.to_owned(), Markup::default(), log_items(diagnosis)),
+    ];
+    html! {
+        section #diagnosis {
+            @for (title, summary, items) in columns {
+                @if !markup::is_empty(&summary) || !markup::is_empty(&items) {
+                    div { h2 { (title) } (summary) ul { (items) } }
+                }
+            }
+        }
+    }
+}
+
+fn data_items(diagnosis: &Diagnosis) -> Markup {
     // Unless the replicas disagree, the other final reads only repeat the first, so they are folded away.
-    let mut data = Vec::new();
+    let mut shown = Vec::new();
     let mut repeated = Vec::new();
     let mut has_final_read = false;
     for observation in &diagnosis.observations {
-        let entry = item(&at(observation.at_ns), &observation.role, &observation.text);
+        let item = timed_item(observation.at_ns, &observation.role, &observation.text);
         let is_final = observation.role == "final read";
         if is_final && has_final_read && diagnosis.effect != Some(Effect::Divergent) {
-            repeated.push(entry);
+            repeated.push(item);
         } else {
-            data.push(entry);
+            shown.push(item);
         }
         has_final_read |= is_final;
     }
-    if !repeated.is_empty() {
-        let summary = counted(repeated.len(), "more final read");
-        data.push(format!(
-            "<li><details><summary>{summary}</summary><ul>{}</ul></details></li>",
-            repeated.concat()
-        ));
-    }
-    let counts = data_rows(diagnosis).into_iter().filter(|(label, _)| label == "anomalies");
-    let counts = counts.map(|(label, text)| format!("<li class=\"dim\">{label}: {}</li>", sentence(&text)));
-    let incidents = diagnosis.incidents.iter().map(|it| {
-        let mark = if diagnosis.is_suspect(it) { " (suspect)" } else { "" };
-        item(&at(it.at_ns), &moment(it.at_ns), &format!("{}{mark}", it.text))
-    });
-    let incidents = incidents.chain(omitted(diagnosis).map(|text| format!("<li class=\"dim\">{text}</li>")));
-    let stalls = diagnosis
-        .stalls
-        .iter()
-        .map(|it| item(&at(it.at_ns), &moment(it.at_ns), &format!("stalled {}", it.text())));
-    let rare = diagnosis.rare_lines.iter().enumerate().map(|(index, clue @ RareLine { line, .. })| {
-        let (time, node) =
-            (line.at_ns.map(moment).unwrap_or_default(), line.node.as_deref().unwrap_or_default());
-        let text = format!("{} ({})", message(line), reasons(clue));
-        item(&format!("data-log-rare=\"{index}\""), format!("{time} {node}").trim(), &text)
-    });
-    let has_times = diagnosis.rare_lines.iter().all(|rare| rare.line.at_ns.is_some());
-    let columns = [
-        (
-            diagnosis.effect.map_or("The data".to_owned(), |it| format!("The data: {it}")),
-            String::from_iter(data.into_iter().chain(counts)),
-        ),
-        (format!("Until {}", moment(diagnosis.until_ns)), incidents.chain(stalls).collect()),
-        (format!("In the logs{}", if has_times { "" } else { " (no times were recorded)" }), rare.collect()),
-    ];
-    page.push_str("<section id=\"diagnosis\">");
-    for (at, (title, items)) in columns.iter().enumerate() {
-        let summary =
-            effect(diagnosis).filter(|_| at == 0).map(|_| sentence(&printable(&diagnosis.sentence)));
-        if !items.is_empty() || summary.is_some() {
-            let summary = summary.map(|text| format!("<p>{text}</p>")).unwrap_or_default();
-            let _ = write!(page, "<div><h2>{title}</h2>{summary}<ul>{items}</ul></div>");
+    html! {
+        @for item in &shown { (item) }
+        @if !repeated.is_empty() {
+            li {
+                details {
+                    summary { (counted(repeated.len(), "more final read")) }
+                    ul { @for item in &repeated { (item) } }
+                }
+            }
+        }
+        @for (label, text) in data_rows(diagnosis) {
+            @if label == "anomalies" { li.dim { (label) ": " (sentence(&text)) } }
         }
     }
-    page.push_str("</section>\n");
+}
+
+fn event_items(diagnosis: &Diagnosis) -> Markup {
+    html! {
+        @for incident in &diagnosis.incidents {
+            @let mark = if diagnosis.is_suspect(incident) { " (suspect)" } else { "" };
+            (timed_item(incident.at_ns, &moment(incident.at_ns), &format!("{}{mark}", incident.text)))
+        }
+        @if let Some(text) = omitted(diagnosis) { li.dim { (text) } }
+        @for stall in &diagnosis.stalls {
+            (timed_item(stall.at_ns, &moment(stall.at_ns), &format!("stalled {}", stall.text())))
+        }
+    }
+}
+
+fn log_items(diagnosis: &Diagnosis) -> Markup {
+    html! {
+        @for (index, clue) in diagnosis.rare_lines.iter().enumerate() {
+            @let time = clue.line.at_ns.map(moment).unwrap_or_default();
+            @let label = format!("{time} {}", clue.line.node.as_deref().unwrap_or_default());
+            @let text = format!("{} ({})", message(&clue.line), reasons(clue));
+            li { a href="#log-pane" data-log-rare=(index) { (labelled(label.trim(), &text)) } }
+        }
+    }
+}
+
+/// Returns an item that leads to a time in the log pane.
+fn timed_item(at_ns: u64, label: &str, text: &str) -> Markup {
+    html! { li { a href="#log-pane" data-log-at=(at_ns / 1_000) { (labelled(label, text)) } } }
+}
+
+fn labelled(label: &str, text: &str) -> Markup {
+    html! { b { (cell(label)) } " " (sentence(&printable(text))) }
 }
 
 fn effect(diagnosis: &Diagnosis) -> Option<String> {

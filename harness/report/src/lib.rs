@@ -6,8 +6,8 @@
 //! those views for a run in progress, and `compare` sets two runs side by side.
 //!
 //! Sections see operations as an `entry` and faults as `bands`, so they serve every model. `table` has them as a page
-//! does, for the `filter` that the terminal shares with it. All external text passes through `escape`, and every section
-//! is bounded in size.
+//! does, for the `filter` that the terminal shares with it. All external text passes through [`markup::Text`], and
+//! every section is bounded in size.
 
 #![expect(missing_docs, reason = "private to the workspace")]
 
@@ -27,7 +27,7 @@ mod leaders;
 pub mod listing;
 pub mod live;
 mod logs;
-mod markup;
+pub mod markup;
 mod messages;
 pub mod page;
 pub mod quick_unknowns;

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use maud::{PreEscaped, html};
 use ordeal_results::artifacts::{Event, RunDir, RunState, named_events, spans};
 use serde::Serialize;
 use serde_json::Value;
@@ -9,12 +10,12 @@ use serde_json::Value;
 use super::bands::Band;
 use super::explorer::{self, DATA_ID, FILTER, PLOTS, TABLE, VALUES};
 use super::listing::Listing;
-use super::page::{END, Heading};
+use super::page::Heading;
 use super::table::Context;
 use super::timeline::{Mark, TimelineData};
 use super::{markup, script};
 
-const FRAME: &str = include_str!("frames/live.html");
+const FRAME: PreEscaped<&str> = PreEscaped(include_str!("frames/live.html"));
 const LINES_MAX: usize = 200;
 const LINE_CHARS: usize = 400;
 
@@ -37,19 +38,22 @@ pub fn page(dir: &RunDir) -> anyhow::Result<String> {
         true => ("running", "The report takes the place of this page when the run ends."),
         false => ("interrupted", "The run has no verdict. `ordeal report` checks what it has recorded."),
     };
-    let mut page = Heading::open(verdict).begin(&dir.name(), sentence);
+    let name = dir.name();
     let settings = dir.read_plan()?.settings;
-    let (nodes, clients, workload) = (settings.nodes, settings.clients, settings.workload.to_string());
-    markup::note(
-        &mut page,
-        &format!("{} · {nodes}-node cluster, {clients} clients, workload {workload}", dir.name()),
+    let about = format!(
+        "{name} · {}-node cluster, {} clients, workload {}",
+        settings.nodes, settings.clients, settings.workload
     );
-    let upper = format!("{FRAME}<div class=\"toolbar\">{FILTER}</div>");
-    explorer::frame(&mut page, &upper, &[PLOTS, TABLE, VALUES].concat());
-    markup::data(&mut page, "live-data", &progress);
-    markup::data(&mut page, DATA_ID, &history);
-    script::write(&mut page, &[script::STATE, script::VIEWS, script::LIVE]);
-    Ok(page + END)
+    let upper = html! { (FRAME) div.toolbar { (FILTER) } };
+    let panes = html! { (PLOTS) (TABLE) (VALUES) };
+    let sections = [
+        markup::note(&about),
+        explorer::frame(&upper, &panes),
+        markup::data("live-data", &progress),
+        markup::data(DATA_ID, &history),
+        script::element(&[script::STATE, script::VIEWS, script::LIVE]),
+    ];
+    Ok(Heading::open(verdict, sentence).page(&name, &sections))
 }
 
 /// Returns the data of the page as JSON.

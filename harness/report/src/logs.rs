@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BinaryHeap};
 
+use maud::Markup;
 use ordeal_base::text::head;
 use ordeal_plan::NodeNames;
 use ordeal_results::artifacts::{Diagnosis, LogLine, RunDir};
@@ -49,17 +50,17 @@ struct Columns {
     start: u64,
 }
 
-/// Writes the data of the pane. The diagnosis already has the names. `filter` rewrites each line before it is shortened.
-pub(super) fn section(
-    page: &mut String,
+/// Returns the data of the pane, if any node has a log. The diagnosis already has the names.
+/// `filter` rewrites each line before it is shortened.
+pub(super) fn data(
     dir: &RunDir,
     names: &NodeNames,
     diagnosis: Option<&Diagnosis>,
     filter: &dyn Fn(String) -> String,
-) {
+) -> Option<Markup> {
     let nodes = Vec::from_iter(dir.logged_nodes().iter().map(|node| names.label_of(node)));
     if nodes.is_empty() {
-        return;
+        return None;
     }
     let (kept, is_cut) = select(dir.named_log_lines(Vec::new(), names), &nodes, diagnosis, filter);
     let mut columns =
@@ -73,7 +74,7 @@ pub(super) fn section(
         columns.text.push(line.text);
     }
     columns.start = diagnosis.map_or(0, |diagnosis| diagnosis.from_ns / 1_000);
-    markup::data(page, "log-data", &columns);
+    Some(markup::data("log-data", &columns))
 }
 
 /// Returns the lines that fit, in order, and whether any after the last of them were left out.

@@ -1,7 +1,11 @@
-//! Bounded HTML fragments. Every function escapes the external text that it is given.
+//! The HTML that all pages share: the document, external text, and fragments of bounded size.
+//!
+//! Pages are built with `maud`, which escapes every value. External text also goes through [`Text`], and the
+//! fragments here do that for the text that they are given.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
+use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 use ordeal_base::text::head;
 use ordeal_output::escape::Escaped;
 use serde::Serialize;
@@ -13,89 +17,152 @@ const CELL_CHARS: usize = 240;
 const ITEMS_MAX: usize = 50;
 /// A longer table or list is folded away.
 const OPEN_ROWS_MAX: usize = 12;
+/// The style sheet of all pages.
+const STYLE: PreEscaped<&str> = PreEscaped(concat!(include_str!("style.css"), include_str!("screen.css")));
 
-pub(super) fn sentence(text: &str) -> String {
-    Escaped(&head(text, SENTENCE_CHARS)).to_string()
-}
+/// Text from outside the program, as content or as the value of an attribute.
+///
+/// Unlike a plain string, it shows control characters as a box, and is written in the form in which the masking of
+/// secrets and `ordeal export` search a page.
+pub struct Text<T>(pub T);
 
-pub(super) fn cell(text: &str) -> String {
-    Escaped(&head(text, CELL_CHARS)).to_string()
-}
-
-pub(super) fn note(page: &mut String, text: &str) {
-    let _ = writeln!(page, "<p class=\"dim\">{}</p>", sentence(text));
-}
-
-/// Writes a list with a heading, unless it is empty.
-pub(super) fn list(page: &mut String, title: &str, lines: &[String]) {
-    if !lines.is_empty() {
-        let _ = writeln!(page, "<h2>{}</h2>", cell(title));
-        items(page, lines, lines.len());
+impl<T: Display> Render for Text<T> {
+    fn render_to(&self, buffer: &mut String) {
+        let _ = write!(buffer, "{}", Escaped(&self.0.to_string()));
     }
 }
 
-/// Writes the first items of a list that has `count` in all.
-pub(super) fn items(page: &mut String, lines: &[String], count: usize) {
-    page.push_str("<ul>");
-    for line in lines.iter().take(ITEMS_MAX) {
-        let _ = writeln!(page, "<li>{}</li>", sentence(line));
-    }
-    page.push_str("</ul>\n");
-    omitted(page, count, lines.len().min(ITEMS_MAX));
+/// Returns a whole page. `tags` go into its head, and `style` follows the common style sheet.
+pub fn document(title: &str, tags: &[PreEscaped<&str>], style: &'static str, body: &Markup) -> String {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width,initial-scale=1";
+                @for tag in tags { (tag) }
+                title { (Text(title)) }
+                style { (STYLE) (PreEscaped(style)) }
+            }
+            body { main { (body) } }
+        }
+        "\n"
+    };
+    page.into_string()
 }
 
-pub(super) fn omitted(page: &mut String, count: usize, shown: usize) {
-    if count > shown {
-        note(page, &format!("… and {} more.", count - shown));
+/// Returns a table of text.
+pub(super) fn table(
+    columns: &[impl AsRef<str>],
+    rows: impl IntoIterator<Item = impl AsRef<[String]>>,
+) -> Markup {
+    html! {
+        table {
+            thead { tr { @for name in columns { (header_cell(name.as_ref())) } } }
+            tbody {
+                @for row in rows {
+                    tr { @for text in row.as_ref() { td { (cell(text)) } } }
+                }
+            }
+        }
     }
 }
 
-/// Writes `rows` rows of content under a summary line, folded if they are many.
-pub(super) fn foldable(page: &mut String, title: &str, rows: usize, content: impl FnOnce(&mut String)) {
-    if rows > 0 {
-        let open = if rows <= OPEN_ROWS_MAX { " open" } else { "" };
-        let _ = writeln!(page, "<details{open}><summary>{} ({rows})</summary>", cell(title));
-        content(page);
-        page.push_str("</details>\n");
+pub(super) fn sentence(text: &str) -> Text<String> {
+    Text(head(text, SENTENCE_CHARS))
+}
+
+pub(super) fn cell(text: &str) -> Text<String> {
+    Text(head(text, CELL_CHARS))
+}
+
+pub(super) fn note(text: &str) -> Markup {
+    html! { p.dim { (sentence(text)) } }
+}
+
+/// Returns a list with a heading, unless it is empty.
+pub(super) fn list(title: &str, lines: &[String]) -> Markup {
+    html! {
+        @if !lines.is_empty() {
+            h2 { (cell(title)) }
+            (items(lines, lines.len()))
+        }
     }
 }
 
-pub(super) fn table<const N: usize>(
-    page: &mut String,
+/// Returns the first items of a list that has `count` in all.
+pub(super) fn items(lines: &[String], count: usize) -> Markup {
+    html! {
+        ul { @for line in lines.iter().take(ITEMS_MAX) { li { (sentence(line)) } } }
+        (omitted(count, lines.len().min(ITEMS_MAX)))
+    }
+}
+
+pub(super) fn omitted(count: usize, shown: usize) -> Markup {
+    html! {
+        @if count > shown { p.dim { "… and " (count - shown) " more." } }
+    }
+}
+
+/// Returns `rows` rows of content under a summary line, folded if they are many.
+pub(super) fn foldable(title: &str, rows: usize, content: &Markup) -> Markup {
+    html! {
+        @if rows > 0 {
+            details open[rows <= OPEN_ROWS_MAX] {
+                summary { (cell(title)) " (" (rows) ")" }
+                (content)
+            }
+        }
+    }
+}
+
+/// Returns a table under a summary line, unless it has no rows.
+pub(super) fn foldable_table<const N: usize>(
+    title: &str,
     columns: [&str; N],
-    rows: impl Iterator<Item = [String; N]>,
-) {
-    grid(page, &columns.map(str::to_owned), rows);
-}
-
-/// Like [`table`], with any number of columns.
-pub(super) fn grid(page: &mut String, columns: &[String], rows: impl Iterator<Item = impl AsRef<[String]>>) {
-    let header = String::from_iter(columns.iter().map(|name| header_cell(name)));
-    let _ = writeln!(page, "<table><thead><tr>{header}</tr></thead><tbody>");
-    for row in rows {
-        let cells = String::from_iter(row.as_ref().iter().map(|text| format!("<td>{}</td>", cell(text))));
-        let _ = writeln!(page, "<tr>{cells}</tr>");
-    }
-    page.push_str("</tbody></table>\n");
+    rows: impl ExactSizeIterator<Item = [String; N]>,
+) -> Markup {
+    foldable(title, rows.len(), &table(&columns, rows))
 }
 
 /// Returns the top cell of a column. An empty one is no header, which a screen reader would announce.
-pub(super) fn header_cell(name: &str) -> String {
-    if name.is_empty() { "<td></td>".to_owned() } else { format!("<th>{}</th>", cell(name)) }
-}
-
-/// Writes data for a script, as the element `id`.
-pub(super) fn data(page: &mut String, id: &str, data: &impl Serialize) {
-    // Without `<`, no value can end the script element.
-    let json = serde_json::to_string(data).expect("strings and numbers serialize").replace('<', "\\u003c");
-    let _ = writeln!(page, "<script type=\"application/json\" id=\"{id}\">{json}</script>");
-}
-
-/// Writes a row of large numbers, each with its label.
-pub(super) fn numbers<'a>(page: &mut String, numbers: impl IntoIterator<Item = (&'a str, String)>) {
-    page.push_str("<div class=\"numbers\">");
-    for (label, value) in numbers {
-        let _ = write!(page, "<div><b>{}</b>{}</div>", cell(&value), cell(label));
+pub(super) fn header_cell(name: &str) -> Markup {
+    html! {
+        @if name.is_empty() { td {} } @else { th { (cell(name)) } }
     }
-    page.push_str("</div>\n");
+}
+
+/// Returns data for a script, as the element `id`.
+pub(super) fn data(id: &str, data: &impl Serialize) -> Markup {
+    // A browser decodes no entities in a script element. Without `<`, no value can end it.
+    let json = serde_json::to_string(data).expect("strings and numbers serialize").replace('<', "\\u003c");
+    html! { script type="application/json" id=(id) { (PreEscaped(json)) } }
+}
+
+/// Returns a row of large numbers, each with its label.
+pub(super) fn numbers<'a>(numbers: impl IntoIterator<Item = (&'a str, String)>) -> Markup {
+    html! {
+        div.numbers {
+            @for (label, value) in numbers {
+                div { b { (cell(&value)) } (cell(label)) }
+            }
+        }
+    }
+}
+
+pub(super) fn is_empty(markup: &Markup) -> bool {
+    markup.0.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn external_text_is_escaped_once_in_content_and_in_attributes() {
+        let text = Text("<'&\"\u{1b}");
+        let escaped = "&lt;&#39;&amp;&quot;\u{25a1}";
+        let paragraph = html! { p title=(text) { (text) } };
+        assert_eq!(paragraph.into_string(), format!("<p title=\"{escaped}\">{escaped}</p>"));
+    }
 }

@@ -2,8 +2,7 @@
 //!
 //! A page has room for only part of a large log. It keeps the messages nearest to one time.
 
-use std::fmt::Write;
-
+use maud::{Markup, html};
 use ordeal_base::text::head;
 use ordeal_lab::net::impairment::{JOURNAL, PacketOutcome, PacketRecord, Window};
 use ordeal_lab::router::journal;
@@ -107,17 +106,20 @@ impl Messages {
     }
 }
 
-/// Writes a link to the stderr of each node of a Maelstrom test.
-pub(super) fn logs(page: &mut String, dir: &RunDir, count: u32) {
+/// Returns a link to the stderr of each node of a Maelstrom test.
+pub(super) fn logs(dir: &RunDir, count: u32) -> Markup {
     let nodes =
         dir.read_options().ok().and_then(|options| Parameters::read(&options.set).ok()?.nodes(count).ok());
-    let links =
-        nodes.iter().flatten().map(|(id, name)| format!("<a href=\"nodes/{id}/log\">{}</a>", cell(name)));
-    let _ = writeln!(
-        page,
-        "<p id=\"logs\">The stderr of {}. All messages: <a href=\"messages.log\">messages.log</a>.</p>",
-        Vec::from_iter(links).join(", ")
-    );
+    html! {
+        p #logs {
+            "The stderr of "
+            @for (at, (id, name)) in nodes.iter().flatten().enumerate() {
+                @if at > 0 { ", " }
+                a href={ "nodes/" (id) "/log" } { (cell(name)) }
+            }
+            ". All messages: " a href="messages.log" { "messages.log" } "."
+        }
+    }
 }
 
 impl Message {

@@ -1,8 +1,8 @@
 //! Assembles `report.html`, for a run or for a history file that was checked by itself.
 //!
 //! A page answers the reader's questions in order: first the verdict, then the timeline, and below it the
-//! cause and the details, each in a pane. It is built in one string: [`Heading::begin`] opens the document, each section
-//! appends its HTML, and [`END`] closes it.
+//! cause and the details, each in a pane. Each section returns its HTML, and [`Heading::page`] makes a document
+//! of them.
 //!
 //! This file has the frame of every page. [`of_run`] and [`of_file`] choose the sections and their order, and
 //! [`sections`] has those that both use.
@@ -11,28 +11,31 @@ mod of_file;
 mod of_run;
 mod sections;
 
+use maud::{Markup, PreEscaped, html};
+use ordeal_base::text::head;
 use ordeal_results::artifacts::RunVerdict;
 use ordeal_results::verdict::full_stop;
 
 pub use self::of_file::{CheckedHistory, analysis_page, file_page, html_of_file, unchecked_page};
 pub use self::of_run::{html, html_around, html_filtered};
-use super::markup::{self, cell};
+use super::markup::{self, Text};
 
 /// The tag that identifies a file as one of our reports.
 pub const GENERATOR: &str = "<meta name=\"generator\" content=\"ordeal\">";
-
-/// The style sheet of all reports.
-pub const STYLE: &str = concat!(include_str!("style.css"), include_str!("screen.css"));
-/// Tells the reports of this release from earlier ones, which `ordeal serve` draws again.
+/// The tag of the current format. `ordeal serve` draws a stored report again if it lacks the tag.
 pub const PAGE_VERSION: &str = "<meta name=\"ordeal-page\" content=\"3\">";
-/// Closes the document that [`Heading::begin`] opens.
-pub(super) const END: &str = "</main></body></html>\n";
+/// The length limit of the name in the title of a window.
+const NAME_CHARS: usize = 240;
 
 /// The banner at the top of a page.
 pub(super) struct Heading {
     style: HeadingStyle,
-    /// A few words, which are written without escaping.
+    /// A few words.
     verdict: String,
+    /// The text below the verdict.
+    sentence: String,
+    /// A remark below the banner.
+    note: Option<String>,
 }
 
 /// The appearance of a heading.
@@ -55,7 +58,7 @@ impl HeadingStyle {
 impl Heading {
     /// Returns the heading for a verdict. A valid history is shown as passed only if nothing else went wrong
     /// (`is_success`). `is_isolation` says that it was checked against an isolation level.
-    fn new(verdict: RunVerdict, is_success: bool, is_isolation: bool) -> Self {
+    fn new(verdict: RunVerdict, is_success: bool, is_isolation: bool, sentence: &str) -> Self {
         let style = match verdict {
             RunVerdict::Valid if is_success => HeadingStyle::PASSED,
             RunVerdict::NotLinearizable | RunVerdict::Unsafe => HeadingStyle::FAILED,
@@ -65,31 +68,35 @@ impl Heading {
             RunVerdict::NotLinearizable if is_isolation => "isolation violated".to_owned(),
             verdict => verdict.to_string(),
         };
-        Heading { style, verdict }
+        Heading { style, verdict, sentence: sentence.to_owned(), note: None }
     }
 
     /// Returns the heading of a run that has no verdict.
-    pub fn open(state: &str) -> Self {
-        Heading { style: HeadingStyle::NO_VERDICT, verdict: state.to_owned() }
+    pub fn open(state: &str, sentence: &str) -> Self {
+        Heading { style: HeadingStyle::NO_VERDICT, ..Heading::plain(state, sentence) }
     }
 
     /// Returns a heading that suggests neither success nor failure.
-    pub fn plain(title: &str) -> Self {
-        Heading { style: HeadingStyle::PLAIN, verdict: title.to_owned() }
+    pub fn plain(title: &str, sentence: &str) -> Self {
+        Heading {
+            style: HeadingStyle::PLAIN,
+            verdict: title.to_owned(),
+            sentence: sentence.to_owned(),
+            note: None,
+        }
     }
 
-    /// Starts a document. `name` goes into the window's title, and `sentence` below the verdict.
-    pub fn begin(&self, name: &str, sentence: &str) -> String {
-        let HeadingStyle { class, sign } = self.style;
-        let verdict = &self.verdict;
-        format!(
-            "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
-             <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">{GENERATOR}{PAGE_VERSION}\
-             <title>{}: {verdict}</title><style>{STYLE}</style></head><body><main>\n\
-             <header class=\"{class}\"><h1>{sign}{}</h1><p class=\"lead\">{}</p></header>\n",
-            cell(name),
-            full_stop(verdict).trim_end_matches('.'),
-            markup::sentence(sentence),
-        )
+    /// Returns the document that has `sections` below this heading. `name` goes into the window's title.
+    pub fn page(&self, name: &str, sections: &[Markup]) -> String {
+        let body = html! {
+            header class=(self.style.class) {
+                h1 { (self.style.sign) (Text(full_stop(&self.verdict).trim_end_matches('.'))) }
+                p.lead { (markup::sentence(&self.sentence)) }
+            }
+            @if let Some(note) = &self.note { (markup::note(note)) }
+            @for section in sections { (section) }
+        };
+        let title = format!("{}: {}", head(name, NAME_CHARS), self.verdict);
+        markup::document(&title, &[PreEscaped(GENERATOR), PreEscaped(PAGE_VERSION)], "", &body)
     }
 }

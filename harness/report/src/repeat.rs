@@ -5,11 +5,13 @@
 
 use std::path::Path;
 
+use maud::{Markup, html};
 use ordeal_history::display::shell_word;
-use ordeal_output::escape::Escaped;
 use ordeal_results::artifacts::{RunDir, StoreError};
 
-/// Text from a run is escaped, so it never contains these.
+use super::markup::Text;
+
+/// The marks by which the parts are found in a stored page. Text from a run is escaped, so it never contains these.
 const OPEN: &str = "To repeat it: <code>";
 const CLOSE: &str = "</code>";
 const NIGHT_OPEN: &str = "<p id=night>";
@@ -27,9 +29,12 @@ pub fn command(dir: &Path) -> String {
 pub fn with_night(page: &str, address: Option<&str>) -> String {
     let Some((header, rest)) = page.split_once("</header>") else { return page.to_owned() };
     let old = rest.strip_prefix(NIGHT_OPEN).and_then(|rest| rest.split_once("</p>"));
-    let link = address
-        .map(|it| format!("{NIGHT_OPEN}<a href='{}'>← The night that found this</a></p>", Escaped(it)));
-    format!("{header}</header>{}{}", link.unwrap_or_default(), old.map_or(rest, |(_, rest)| rest))
+    let mut link = String::new();
+    if let Some(address) = address {
+        let anchor = html! { a href=(Text(address)) { "← The night that found this" } };
+        link = format!("{NIGHT_OPEN}{}</p>", anchor.into_string());
+    }
+    format!("{header}</header>{link}{}", old.map_or(rest, |(_, rest)| rest))
 }
 
 /// Replaces the command in a page, for another place. That of a scenario names no directory, and stays.
@@ -38,7 +43,7 @@ pub fn with_command(page: &str, command: &str) -> String {
     let page = &with_night(page, None);
     let parts = page.split_once(&format!("{OPEN}{REPLAY}"));
     match parts.and_then(|(before, rest)| Some((before, rest.split_once(CLOSE)?.1))) {
-        Some((before, after)) => format!("{before}{}{after}", line(command)),
+        Some((before, after)) => format!("{before}{}{after}", line(command).into_string()),
         None => page.clone(),
     }
 }
@@ -54,8 +59,9 @@ pub fn relocate(dir: &Path, destination: &Path) -> Result<(), StoreError> {
     if changed == page { Ok(()) } else { run.write_report(&changed) }
 }
 
-pub(super) fn line(command: &str) -> String {
-    format!("{OPEN}{}{CLOSE}", Escaped(command))
+/// Returns the command between [`OPEN`] and [`CLOSE`].
+pub(super) fn line(command: &str) -> Markup {
+    html! { "To repeat it: " code { (Text(command)) } }
 }
 
 #[cfg(test)]
@@ -64,7 +70,7 @@ mod tests {
 
     #[test]
     fn only_the_command_of_a_replay_is_replaced() {
-        let page = |command: &str| format!("<p>{}</p><code>x</code>", line(command));
+        let page = |command: &str| format!("<p>{}</p><code>x</code>", line(command).into_string());
         let moved = command(Path::new("/runs/a <b>"));
         assert_eq!(moved, "ordeal replay '/runs/a <b>'");
         assert_eq!(with_command(&page("ordeal replay old"), &moved), page(&moved));

@@ -1,7 +1,6 @@
 //! The sections that only a run has: its settings, metrics, coverage and faults.
 
-use std::fmt::Write;
-
+use maud::{Markup, html};
 use ordeal_lab::LabKind;
 use ordeal_plan::seconds;
 use ordeal_results::artifacts::{Coverage, Event, FaultSpan, FaultTable, RunResult};
@@ -11,7 +10,7 @@ use super::repeat;
 
 const FAULTS_MAX: usize = 300;
 
-pub(super) fn settings(page: &mut String, run: &RunResult) {
+pub(super) fn settings(run: &RunResult) -> Markup {
     let RunResult { summary, dir, .. } = run;
     let settings = &summary.settings;
     let network = match summary.lab {
@@ -25,8 +24,9 @@ pub(super) fn settings(page: &mut String, run: &RunResult) {
             (format!("scenario {name}"), format!("ordeal run --scenario {name} --seed {}", settings.seed))
         }
         None => {
-            let (clients, time) = (settings.clients, seconds(settings.time_ms));
-            let mut load = format!("{clients} clients, {time}, workload {}", settings.workload.to_string());
+            let clients = settings.clients;
+            let time = seconds(settings.time_ms);
+            let mut load = format!("{clients} clients, {time}, workload {}", settings.workload);
             let has_reads =
                 run.workload.as_ref().is_none_or(|record| record.histories.iter().any(|it| it.key_value));
             if !dir.is_routed() && has_reads {
@@ -35,32 +35,29 @@ pub(super) fn settings(page: &mut String, run: &RunResult) {
             (load, repeat::command(dir.path()))
         }
     };
-    let _ = writeln!(
-        page,
-        "<div class=\"about\"><p class=\"dim\">{} · {network} · {}-node cluster, {} · seed {} · exit code {} · <a href=\"./\">files</a> · {}</p>",
-        cell(&summary.system),
-        settings.nodes,
-        cell(&load),
-        settings.seed,
-        summary.exit,
-        repeat::line(&command),
-    );
     let options = dir.read_options().unwrap_or_default();
-    if !options.set.is_empty() {
-        markup::note(page, &format!("Parameters: {}", options.assignments().join(", ")));
+    html! {
+        div.about {
+            p.dim {
+                (cell(&summary.system)) " · " (network) " · " (settings.nodes) "-node cluster, " (cell(&load))
+                " · seed " (settings.seed) " · exit code " (summary.exit)
+                " · " a href="./" { "files" } " · " (repeat::line(&command))
+            }
+            @if !options.set.is_empty() {
+                (markup::note(&format!("Parameters: {}", options.assignments().join(", "))))
+            }
+            @if let Some((_, roles)) = run.coverage.as_ref().and_then(Coverage::roles_row) {
+                p.dim { "Roles: " (cell(&roles)) }
+            }
+            @for (label, value) in run.local_speed_rows() {
+                p { b { (label) ":" } " " (cell(&value)) }
+            }
+        }
     }
-    if let Some((_, roles)) = run.coverage.as_ref().and_then(Coverage::roles_row) {
-        let _ = writeln!(page, "<p class=\"dim\">Roles: {}</p>", cell(&roles));
-    }
-    for (label, value) in run.local_speed_rows() {
-        let _ = writeln!(page, "<p><b>{label}:</b> {}</p>", cell(&value));
-    }
-    page.push_str("</div>\n");
 }
 
-pub(super) fn metrics(page: &mut String, run: &RunResult) {
+pub(super) fn metrics(run: &RunResult) -> Markup {
     let summary = &run.summary;
-    page.push_str("<h2>Metrics</h2>\n");
     let numbers = [
         ("completed", summary.operations.completed.to_string()),
         ("failed", summary.operations.failed.to_string()),
@@ -73,19 +70,21 @@ pub(super) fn metrics(page: &mut String, run: &RunResult) {
         ("keys", summary.keys.to_string()),
         ("to check", seconds(summary.check_ms)),
     ];
-    markup::numbers(page, numbers);
-    if let Some(results) = &run.maelstrom {
-        let rows = results.rows().into_iter().map(|(label, value)| [label.to_owned(), value]);
-        markup::table(page, ["Maelstrom's metric", "value"], rows);
-    }
     let limits =
         summary.measures.iter().map(|limit| format!("{} {limit}", if limit.holds() { "✓" } else { "✗" }));
     let frames = summary.wire.iter().map(|wire| format!("frames on the wire: {}", wire.frames));
-    markup::list(page, "Limits of the scenario", &Vec::from_iter(limits.chain(frames)));
+    html! {
+        h2 { "Metrics" }
+        (markup::numbers(numbers))
+        @if let Some(results) = &run.maelstrom {
+            @let rows = results.rows().into_iter().map(|(label, value)| [label.to_owned(), value]);
+            (markup::table(&["Maelstrom's metric", "value"], rows))
+        }
+        (markup::list("Limits of the scenario", &Vec::from_iter(limits.chain(frames))))
+    }
 }
 
-pub(super) fn coverage(page: &mut String, coverage: &Coverage) {
-    page.push_str("<h2>Coverage</h2>\n");
+pub(super) fn coverage(coverage: &Coverage) -> Markup {
     let counts = [
         ("episodes", Some(coverage.episodes.len() as u64).filter(|&count| count > 0)),
         (coverage.leader_count().1, coverage.leader_count().0),
@@ -101,70 +100,61 @@ pub(super) fn coverage(page: &mut String, coverage: &Coverage) {
         ("longest read outage", coverage.read_outage_ms),
     ];
     let times = times.into_iter().filter_map(|(label, ms)| Some((label, format!("{} ms", ms?))));
-    markup::numbers(page, counts.chain(times));
-    if let [header, rows @ ..] = &coverage.by_role.grid()[..]
-        && !rows.is_empty()
-    {
-        markup::grid(page, header, rows.iter());
-        markup::note(page, FaultTable::LEGEND);
-    }
-    if !coverage.never_reached.is_empty() {
-        let names = markup::sentence(&coverage.never_reached.join(", "));
-        let _ = writeln!(page, "<p><b>Not reached:</b> {names}.</p>");
-    }
-    super::assertions::tables(page, coverage);
-    markup::foldable(page, "Goals reached", coverage.reached.len(), |page| {
-        let rows = coverage.reached.iter().map(|(name, count)| [name.clone(), count.to_string()]);
-        markup::table(page, ["goal", "times"], rows);
+    let goals = coverage.reached.iter().map(|(name, count)| [name.clone(), count.to_string()]);
+    let episodes = coverage.episodes.iter().map(|it| {
+        let result = if it.reached { "reached" } else { it.missing.as_deref().unwrap_or_default() };
+        [seconds(it.from_ns / 1_000_000), it.name.clone(), result.to_owned(), it.evidence.join("; ")]
     });
-    markup::foldable(page, "Episodes and their evidence", coverage.episodes.len(), |page| {
-        let rows = coverage.episodes.iter().map(|it| {
-            let result = if it.reached { "reached" } else { it.missing.as_deref().unwrap_or_default() };
-            [seconds(it.from_ns / 1_000_000), it.name.clone(), result.to_owned(), it.evidence.join("; ")]
-        });
-        markup::table(page, ["start", "episode", "result", "evidence"], rows);
-    });
-    for (title, counts) in
-        [("Crash points", &coverage.crash_points), ("Log templates", &coverage.log_templates)]
-    {
-        markup::foldable(page, title, counts.len(), |page| {
-            let rows = counts.iter().map(|it| [it.event.clone(), it.seen.to_string(), it.struck.to_string()]);
-            markup::table(page, ["event", "seen", "faults injected"], rows);
-        });
+    let events = [("Crash points", &coverage.crash_points), ("Log templates", &coverage.log_templates)];
+    let damaged = coverage.damaged_files.iter().map(|(class, count)| [class.clone(), count.to_string()]);
+    html! {
+        h2 { "Coverage" }
+        (markup::numbers(counts.chain(times)))
+        @if let [header, rows @ ..] = &coverage.by_role.grid()[..] && !rows.is_empty() {
+            (markup::table(header, rows))
+            (markup::note(FaultTable::LEGEND))
+        }
+        @if !coverage.never_reached.is_empty() {
+            p { b { "Not reached:" } " " (markup::sentence(&coverage.never_reached.join(", "))) "." }
+        }
+        (super::assertions::tables(coverage))
+        (markup::foldable_table("Goals reached", ["goal", "times"], goals))
+        (markup::foldable_table("Episodes and their evidence", ["start", "episode", "result", "evidence"], episodes))
+        @for (title, counts) in events {
+            @let rows = counts.iter().map(|it| [it.event.clone(), it.seen.to_string(), it.struck.to_string()]);
+            (markup::foldable_table(title, ["event", "seen", "faults injected"], rows))
+        }
+        (markup::foldable_table("Classes of files that were corrupted", ["files", "times"], damaged))
     }
-    markup::foldable(page, "Classes of files that were corrupted", coverage.damaged_files.len(), |page| {
-        let rows = coverage.damaged_files.iter().map(|(class, count)| [class.clone(), count.to_string()]);
-        markup::table(page, ["files", "times"], rows);
-    });
 }
 
-pub(super) fn faults(page: &mut String, spans: &[FaultSpan], events: &[Event]) {
-    page.push_str("<h2>Faults</h2>\n");
-    if spans.is_empty() {
-        page.push_str("<p>No fault was injected.</p>\n");
-    }
+pub(super) fn faults(spans: &[FaultSpan], events: &[Event]) -> Markup {
     let at = |ns: u64| seconds(ns / 1_000_000);
-    markup::foldable(page, "Injected and verified", spans.len(), |page| {
-        let rows = spans.iter().take(FAULTS_MAX).map(|span| {
-            let healed = span.undone_ns().map_or("never".to_owned(), at);
-            [
-                span.name.clone(),
-                at(span.asked_ns()),
-                at(span.applied_ns()),
-                at(span.verified_ns()),
-                healed,
-                span.proof(),
-            ]
-        });
-        markup::table(page, ["fault", "requested", "applied", "verified", "healed", "evidence"], rows);
-        markup::omitted(page, spans.len(), FAULTS_MAX);
+    let rows = spans.iter().take(FAULTS_MAX).map(|span| {
+        let healed = span.undone_ns().map_or("never".to_owned(), at);
+        [
+            span.name.clone(),
+            at(span.asked_ns()),
+            at(span.applied_ns()),
+            at(span.verified_ns()),
+            healed,
+            span.proof(),
+        ]
     });
-    let missed = events.iter().filter_map(|event| match event {
-        Event::FaultMissed { at_ns, name, reason, .. } => {
-            Some(format!("{name}, at {}: {reason}", at(*at_ns)))
+    let injected = html! {
+        (markup::table(&["fault", "requested", "applied", "verified", "healed", "evidence"], rows))
+        (markup::omitted(spans.len(), FAULTS_MAX))
+    };
+    let mut missed = Vec::new();
+    for event in events {
+        if let Event::FaultMissed { at_ns, name, reason, .. } = event {
+            missed.push(format!("{name}, at {}: {reason}", at(*at_ns)));
         }
-        _ => None,
-    });
-    let missed: Vec<String> = missed.collect();
-    markup::foldable(page, "Abandoned", missed.len(), |page| markup::items(page, &missed, missed.len()));
+    }
+    html! {
+        h2 { "Faults" }
+        @if spans.is_empty() { p { "No fault was injected." } }
+        (markup::foldable("Injected and verified", spans.len(), &injected))
+        (markup::foldable("Abandoned", missed.len(), &markup::items(&missed, missed.len())))
+    }
 }

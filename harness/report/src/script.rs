@@ -6,6 +6,8 @@
 
 use std::fmt::Write;
 
+use maud::{Markup, PreEscaped, html};
+
 /// A module's file name and its text.
 pub(super) type Module = (&'static str, &'static str);
 
@@ -36,23 +38,24 @@ pub(super) const TIMELINE: &[Module] = &[(
     ),
 )];
 
-/// Writes a script that runs the modules in order, and defines no globals.
-pub(super) fn write(page: &mut String, groups: &[&[Module]]) {
-    page.push_str("<script>\n(() => {\n'use strict';\nconst modules = {};\n");
+/// Returns a script that runs the modules in order, and defines no globals.
+pub(super) fn element(groups: &[&[Module]]) -> Markup {
+    let mut code = String::from("\n(() => {\n'use strict';\nconst modules = {};\n");
     for (name, text) in COMMON.iter().chain(groups.iter().copied().flatten()) {
-        let _ = writeln!(page, "modules[\"./{name}\"] = (() => {{");
+        let _ = writeln!(code, "modules[\"./{name}\"] = (() => {{");
         let mut exports = Vec::new();
         for line in text.lines() {
             if let Some((names, path)) = line.strip_prefix("import ").and_then(|it| it.split_once(" from ")) {
-                let _ = writeln!(page, "const {names} = modules[{}];", path.trim_end_matches(';'));
+                let _ = writeln!(code, "const {names} = modules[{}];", path.trim_end_matches(';'));
             } else if let Some(declaration) = line.strip_prefix("export ") {
                 exports.extend(declaration.split([' ', '(']).nth(1));
-                let _ = writeln!(page, "{declaration}");
+                let _ = writeln!(code, "{declaration}");
             } else {
-                let _ = writeln!(page, "{line}");
+                let _ = writeln!(code, "{line}");
             }
         }
-        let _ = writeln!(page, "return {{ {} }};\n}})();", exports.join(", "));
+        let _ = writeln!(code, "return {{ {} }};\n}})();", exports.join(", "));
     }
-    page.push_str("})();\n</script>\n");
+    code.push_str("})();\n");
+    html! { script { (PreEscaped(code)) } }
 }

@@ -1,12 +1,11 @@
 //! Shared parts of the SVG drawings: the time axis and the fault bands.
 
-use std::fmt::Write;
-
+use maud::{Markup, html};
 use ordeal_base::text::head;
-use ordeal_output::escape::Escaped;
 
 use super::bands::{BANDS_MAX, Band};
 use super::entry::Entry;
+use super::markup::Text;
 
 /// The width of a drawing in its own units. The page scales it.
 pub(super) const WIDTH: f64 = 1100.0;
@@ -19,12 +18,16 @@ const BAND_HEIGHT: f64 = 16.0;
 const BAND_ROWS_MAX: usize = 20;
 const KIND_CHARS: usize = 12;
 
-/// Opens a drawing, with a description for screen readers.
-pub(super) fn open(height: f64, description: &str) -> String {
-    format!(
-        "<svg viewBox=\"0 0 {WIDTH:.0} {height:.0}\" role=\"img\" aria-label=\"{}\">",
-        Escaped(description)
-    )
+/// Returns a drawing, with a description for screen readers.
+pub(super) fn drawing(height: f64, description: &str, content: &Markup) -> Markup {
+    html! {
+        svg viewBox=(format!("0 0 {WIDTH:.0} {height:.0}")) role="img" aria-label=(Text(description)) { (content) }
+    }
+}
+
+/// Formats a coordinate, to a tenth of a unit.
+pub(super) fn rounded(coordinate: f64) -> String {
+    format!("{coordinate:.1}")
 }
 
 /// Returns the smallest of 1, 2, 5, 10, 20, … that is large enough.
@@ -55,18 +58,16 @@ impl Axis {
     }
 
     /// Draws vertical grid lines, labelled below `bottom`.
-    pub fn draw(self, svg: &mut String, top: f64, bottom: f64) {
+    pub fn draw(self, top: f64, bottom: f64) -> Markup {
         let step_ns = round_step(|step| step > self.length_ns / 8);
         let digits = 9_usize.saturating_sub(step_ns.ilog10() as usize);
-        for tick in self.from_ns.div_ceil(step_ns)..=self.until_ns() / step_ns {
-            let x = self.x(tick * step_ns);
-            let _ = write!(
-                svg,
-                "<line class=\"tick\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{top:.0}\" y2=\"{bottom:.0}\"/>\
-                 <text class=\"time\" x=\"{x:.1}\" y=\"{:.0}\">{:.digits$} s</text>",
-                bottom + 17.0,
-                (tick * step_ns) as f64 / 1e9,
-            );
+        html! {
+            @for tick in self.from_ns.div_ceil(step_ns)..=self.until_ns() / step_ns {
+                @let x = rounded(self.x(tick * step_ns));
+                @let seconds = (tick * step_ns) as f64 / 1e9;
+                line.tick x1=(x) x2=(x) y1=(top) y2=(bottom) {}
+                text.time x=(x) y=(bottom + 17.0) { (format!("{seconds:.digits$} s")) }
+            }
         }
     }
 
@@ -101,28 +102,23 @@ impl<'a> BandRows<'a> {
     }
 
     /// Draws the rows, and shades each fault down to `bottom`.
-    pub fn draw(&self, svg: &mut String, bottom: f64) {
+    pub fn draw(&self, bottom: f64) -> Markup {
         let has_names = self.rows.iter().map(Vec::len).sum::<usize>() <= BANDS_MAX;
-        for (at, row) in self.rows.iter().enumerate() {
-            let top = at as f64 * BAND_HEIGHT;
-            let _ = write!(
-                svg,
-                "<g fill=\"var(--{})\" transform=\"translate(0 {top})\"><text class=\"lane\" y=\"11\">{}</text>",
-                row[0].color(),
-                Escaped(&head(&row[0].kind, KIND_CHARS)),
-            );
-            let depth = if row[0].is_fault { bottom - top } else { 0.0 };
-            for (left, right) in self.merged(row) {
-                let rect = format!("x=\"{left:.1}\" width=\"{:.1}\"", right - left);
-                let _ = write!(
-                    svg,
-                    "<rect class=\"band\" {rect} height=\"{depth:.0}\"/><rect class=\"head\" {rect} height=\"14\"/>"
-                );
+        html! {
+            @for (at, row) in self.rows.iter().enumerate() {
+                @let top = at as f64 * BAND_HEIGHT;
+                @let depth = if row[0].is_fault { bottom - top } else { 0.0 };
+                g fill={ "var(--" (row[0].color()) ")" } transform={ "translate(0 " (top) ")" } {
+                    text.lane y="11" { (Text(head(&row[0].kind, KIND_CHARS))) }
+                    @for (left, right) in self.merged(row) {
+                        rect.band x=(rounded(left)) width=(rounded(right - left)) height=(depth) {}
+                        rect.head x=(rounded(left)) width=(rounded(right - left)) height="14" {}
+                    }
+                    @if has_names {
+                        @for (at, band) in row.iter().enumerate() { (self.name(band, row.get(at + 1).copied())) }
+                    }
+                }
             }
-            if has_names {
-                self.names(svg, row);
-            }
-            svg.push_str("</g>");
         }
     }
 
@@ -144,22 +140,18 @@ impl<'a> BandRows<'a> {
         extents
     }
 
-    /// Gives each band a tooltip, and a label if one fits before the next band.
-    fn names(&self, svg: &mut String, row: &[&Band]) {
-        for (at, band) in row.iter().enumerate() {
-            let (left, right) = self.extent(band);
-            let space = row.get(at + 1).map_or(right, |next| self.extent(next).0.min(right)) - left - 3.0;
-            let chars = (1..).take_while(|&count| f64::from(count) * CHAR <= space).count();
-            let label = if chars < 7 { String::new() } else { head(&band.name, chars) };
-            let _ = write!(
-                svg,
-                "<g><title>{}</title><rect class=\"named\" x=\"{left:.1}\" width=\"{:.1}\" height=\"14\"/>\
-                 <text x=\"{:.1}\" y=\"11\">{}</text></g>",
-                Escaped(&band.label()),
-                right - left,
-                left + 2.0,
-                Escaped(&label),
-            );
+    /// Gives a band a tooltip, and a label if one fits before the next band.
+    fn name(&self, band: &Band, next: Option<&Band>) -> Markup {
+        let (left, right) = self.extent(band);
+        let space = next.map_or(right, |next| self.extent(next).0.min(right)) - left - 3.0;
+        let chars = (1..).take_while(|&count| f64::from(count) * CHAR <= space).count();
+        let label = if chars < 7 { String::new() } else { head(&band.name, chars) };
+        html! {
+            g {
+                title { (Text(band.label())) }
+                rect.named x=(rounded(left)) width=(rounded(right - left)) height="14" {}
+                text x=(rounded(left + 2.0)) y="11" { (Text(label)) }
+            }
         }
     }
 }

@@ -226,6 +226,8 @@ fn wrap_row(label: &str, value: &str, lines_max: usize) -> Vec<String> {
 }
 
 /// Breaks text at spaces into at most `lines_max` lines, marking a cut with an ellipsis. Further lines are indented.
+///
+/// `textwrap` has no limit on lines, and would leave a line almost empty before a long word.
 fn wrap(text: &str, lines_max: usize, indent: usize) -> Vec<String> {
     let mut rest: Vec<char> =
         text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
@@ -423,7 +425,7 @@ pub fn incidents(events: &[Event]) -> String {
 #[must_use]
 pub fn named_incidents(events: &[Event], names: &NodeNames) -> String {
     let mut text = String::new();
-    for event in &named_events(&names, events) {
+    for event in &named_events(names, events) {
         let (at_ns, description) = match event {
             Event::Crashed { at_ns, node, how: cause, .. } => {
                 (at_ns, format!("{} exited unexpectedly: {cause}", names.label(*node)))

@@ -47,7 +47,7 @@ pub(super) struct Mark {
 impl Mark {
     pub fn of_run(dir: &RunDir, names: &NodeNames) -> Vec<Mark> {
         let failures = dir.incidents().into_iter().filter(|it| it.kind == IncidentKind::Failure);
-        let mark = |it| Mark { text: head(&named_incident(&names, &it).text, MARK_CHARS), at_ns: it.at_ns };
+        let mark = |it| Mark { text: head(&named_incident(names, &it).text, MARK_CHARS), at_ns: it.at_ns };
         failures.take(MARKS_MAX).map(mark).collect()
     }
 }

@@ -1,7 +1,6 @@
 //! The warnings of a page: a line for each of the first below the verdict, and all of them in a pane, with their evidence.
 
-use std::fmt::Write;
-
+use maud::{Markup, html};
 use ordeal_history::display::printable;
 use ordeal_results::artifacts::RunResult;
 
@@ -54,8 +53,8 @@ impl Warnings {
         warnings
     }
 
-    /// Writes the lines below the verdict, which lead to the pane. Advice takes the room that the warnings leave.
-    pub fn alerts(&self, page: &mut String) {
+    /// Returns the lines below the verdict, which lead to the pane. Advice takes the room that the warnings leave.
+    pub fn alerts(&self) -> Markup {
         let count = self.lines.len();
         let mut alerts = Vec::new();
         for (number, line) in (1..).zip(&self.lines) {
@@ -67,23 +66,31 @@ impl Warnings {
             alerts.push((label, line));
         }
         alerts.extend(self.advice.iter().map(|line| ("Next".to_owned(), line)));
-        if alerts.is_empty() {
-            return;
+        html! {
+            @if !alerts.is_empty() {
+                ul #alerts {
+                    @for (label, line) in alerts.iter().take(ALERTS_MAX) {
+                        li { a href="#warnings" { b { (label) ":" } " " (sentence(line)) } }
+                    }
+                }
+            }
         }
-        page.push_str("<ul id=\"alerts\">");
-        for (label, line) in alerts.iter().take(ALERTS_MAX) {
-            let _ = write!(page, "<li><a href=\"#warnings\"><b>{label}:</b> {}</a></li>", sentence(line));
-        }
-        page.push_str("</ul>\n");
     }
 
-    /// Writes the content of the pane, which is empty if there is nothing to say.
-    pub fn section(&self, pane: &mut String) {
-        markup::list(pane, "Warnings", &self.lines);
-        for Trace { title, lines } in &self.traces {
-            let lines = Vec::from_iter(lines.iter().map(|line| sentence(&printable(line))));
-            let _ = writeln!(pane, "<p><b>{}</b></p><pre>{}</pre>", cell(title), lines.join("\n"));
+    /// Returns the content of the pane, which is empty if there is nothing to say.
+    pub fn section(&self) -> Markup {
+        html! {
+            (markup::list("Warnings", &self.lines))
+            @for Trace { title, lines } in &self.traces {
+                p { b { (cell(title)) } }
+                pre {
+                    @for (at, line) in lines.iter().enumerate() {
+                        @if at > 0 { "\n" }
+                        (sentence(&printable(line)))
+                    }
+                }
+            }
+            (markup::list("What to try next", &self.advice))
         }
-        markup::list(pane, "What to try next", &self.advice);
     }
 }

@@ -1,12 +1,13 @@
 //! Maps addresses to the files of the directory, and serves those files and their listings.
 
-use std::fmt::Write;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 
-use ordeal_output::escape::Escaped;
+use maud::{Markup, html};
+use ordeal_report::markup::Text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use super::catalog::Kind;
@@ -69,7 +70,7 @@ impl Root {
         path.strip_prefix(&self.0).unwrap_or(path)
     }
 
-    /// Returns the address of a path inside. It needs no escaping in HTML.
+    /// Returns the address of a path inside.
     pub fn address(&self, path: &Path) -> String {
         format!("/{}", encode(self.relative(path).as_os_str().as_bytes()))
     }
@@ -114,23 +115,33 @@ fn listing(root: &Root, dir: &Path) -> Result<Response, Error> {
     let entries = fs::read_dir(dir).map_err(Error::unreadable)?.flatten();
     let mut names = Vec::from_iter(entries.map(|entry| entry.file_name()));
     names.sort();
-    let mut rows = String::new();
-    for name in names.iter().take(LISTED_MAX) {
-        let path = dir.join(name);
-        let name = Escaped(&name.to_string_lossy()).to_string();
-        let cells = match root.inside(&path).and_then(|real| real.metadata().ok()) {
-            Some(found) if found.is_dir() => format!("<a href='{}'>{name}/</a><td>", root.listing(&path)),
-            Some(found) => format!("<a href='{}'>{name}</a><td>{}", root.address(&path), size(found.len())),
-            None => format!("{name}<td class=dim>not served"),
-        };
-        let _ = writeln!(rows, "<tr><td>{cells}");
-    }
-    if names.len() > LISTED_MAX {
-        let _ = writeln!(rows, "<tr><td class=dim>… and {} more<td>", names.len() - LISTED_MAX);
-    }
+    let body = html! {
+        table.files {
+            thead { tr { th { "name" } th { "size" } } }
+            tbody {
+                @for name in names.iter().take(LISTED_MAX) { (row(root, dir, name)) }
+                @if names.len() > LISTED_MAX {
+                    tr { td.dim { "… and " (names.len() - LISTED_MAX) " more" } td {} }
+                }
+            }
+        }
+    };
     let name = if dir == root.path() { dir } else { root.relative(dir) };
-    let body = format!("<table class=files><thead><tr><th>name<th>size<tbody>{rows}</table>");
     Ok(layout::page(&format!("Files of {}", name.display()), &layout::links(root, dir), &body))
+}
+
+fn row(root: &Root, dir: &Path, name: &OsStr) -> Markup {
+    let path = dir.join(name);
+    let name = Text(name.display());
+    html! {
+        tr {
+            @match root.inside(&path).and_then(|real| real.metadata().ok()) {
+                Some(found) if found.is_dir() => { td { a href=(root.listing(&path)) { (name) "/" } } td {} }
+                Some(found) => { td { a href=(root.address(&path)) { (name) } } td { (size(found.len())) } }
+                None => { td { (name) } td.dim { "not served" } }
+            }
+        }
+    }
 }
 
 fn size(bytes: u64) -> String {

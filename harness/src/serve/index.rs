@@ -1,11 +1,11 @@
 //! The list of results, with its filters. It is a plain form, and needs no script.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
 
+use maud::{Markup, html};
 use ordeal_base::text::head;
 use ordeal_history::display::counted;
-use ordeal_output::escape::Escaped;
+use ordeal_report::markup::Text;
 
 use super::catalog::{Class, Entry, Kind};
 use super::files::{Root, encode};
@@ -22,40 +22,47 @@ struct Choice([String; 6]);
 
 pub(super) fn page(root: &Root, mut entries: Vec<Entry>, request: &Request) -> Response {
     let choice = Choice(FIELDS.map(|name| request.parameter(name).unwrap_or_default()));
-    let dir = Escaped(&root.path().display().to_string()).to_string();
-    let mut body = format!("<p class=dim>In <a href='/?files'>{dir}</a></p>");
+    let place = html! { p.dim { "In " a href="/?files" { (Text(root.path().display())) } } };
     if entries.is_empty() {
-        body += "<p>There are no results here yet. <code>ordeal run</code> makes one, and <code>--store DIR</code> \
-                 serves another directory.</p>";
-        return layout::page("Results", "", &body);
+        let body = html! {
+            (place)
+            p {
+                "There are no results here yet. " code { "ordeal run" } " makes one, and "
+                code { "--store DIR" } " serves another directory."
+            }
+        };
+        return layout::page("Results", &Markup::default(), &body);
     }
-    choice.write_form(&mut body, &entries);
+    let form = choice.form(&entries);
     let all = entries.len();
     entries.retain(|entry| choice.selects(root, entry));
     let skipped =
         request.parameter("skip").and_then(|text| text.parse().ok()).unwrap_or(0).min(entries.len());
     let shown = &entries[skipped..entries.len().min(skipped + ROWS_MAX)];
-    let _ = writeln!(
-        body,
-        "<form action='/'><p class=bar><span id=count>{} of {}</span><span class=fill></span>\
-         <button>compare two checked runs</button></p>\
-         <table class=results><thead><tr><th><span class=unseen>compare</span><th>started<th>system<th>verdict<th>result<tbody>",
-        entries.len(),
-        counted(all, "result"),
-    );
-    for entry in shown {
-        write_row(&mut body, root, entry);
-    }
-    body += "</table></form>";
-    if skipped + shown.len() < entries.len() {
-        let _ = writeln!(
-            body,
-            "<p><a href='/?{}skip={}'>older results</a></p>",
-            choice.query(),
-            skipped + ROWS_MAX
-        );
-    }
-    layout::page("Results", "", &body)
+    let body = html! {
+        (place)
+        (form)
+        form action="/" {
+            p.bar {
+                span #count { (entries.len()) " of " (counted(all, "result")) }
+                span.fill {}
+                button { "compare two checked runs" }
+            }
+            table.results {
+                thead {
+                    tr {
+                        th { span.unseen { "compare" } }
+                        @for name in ["started", "system", "verdict", "result"] { th { (name) } }
+                    }
+                }
+                tbody { @for entry in shown { (row(root, entry)) } }
+            }
+        }
+        @if skipped + shown.len() < entries.len() {
+            p { a href={ "/?" (choice.query()) "skip=" (skipped + ROWS_MAX) } { "older results" } }
+        }
+    };
+    layout::page("Results", &Markup::default(), &body)
 }
 
 impl Choice {
@@ -72,65 +79,72 @@ impl Choice {
             && (text.is_empty() || searched().to_lowercase().contains(&text.to_lowercase()))
     }
 
-    fn write_form(&self, out: &mut String, entries: &[Entry]) {
+    fn form(&self, entries: &[Entry]) -> Markup {
         let [kind, system, verdict, from, until, text] = &self.0;
         let kinds = Kind::ALL.into_iter().filter(|&kind| entries.iter().any(|entry| entry.kind == kind));
         let systems = BTreeSet::from_iter(entries.iter().map(|entry| entry.system.as_str()));
-        out.push_str("<form class=bar action='/'>");
-        write_select(out, "kind", kind, kinds.map(Kind::name));
-        write_select(out, "system", system, systems.into_iter().filter(|name| !name.is_empty()));
-        write_select(out, "verdict", verdict, Class::ALL.into_iter().map(Class::name));
-        for (name, kind, value) in
-            [("from", "date", from), ("until", "date", until), ("text", "search", text)]
-        {
-            let _ = write!(
-                out,
-                "<label>{name} <input type={kind} name={name} value='{}'></label>",
-                Escaped(value)
-            );
+        html! {
+            form.bar action="/" {
+                (select("kind", kind, kinds.map(Kind::name)))
+                (select("system", system, systems.into_iter().filter(|name| !name.is_empty())))
+                (select("verdict", verdict, Class::ALL.into_iter().map(Class::name)))
+                label { "from " input type="date" name="from" value=(Text(from)); }
+                label { "until " input type="date" name="until" value=(Text(until)); }
+                label { "text " input type="search" name="text" value=(Text(text)); }
+                button { "filter" }
+            }
         }
-        out.push_str("<button>filter</button></form>\n");
     }
 
     fn query(&self) -> String {
         let pairs = FIELDS.iter().zip(&self.0).filter(|(_, value)| !value.is_empty());
-        pairs.map(|(name, value)| format!("{name}={}&amp;", encode(value.as_bytes()))).collect()
+        pairs.map(|(name, value)| format!("{name}={}&", encode(value.as_bytes()))).collect()
     }
 }
 
-fn write_select<'a>(out: &mut String, name: &str, chosen: &str, options: impl Iterator<Item = &'a str>) {
-    let _ = write!(out, "<label>{name} <select name={name}><option value=''>any");
-    for option in options {
-        let selected = if option == chosen { " selected" } else { "" };
-        let _ = write!(out, "<option value='{0}'{selected}>{0}", Escaped(option));
+fn select<'a>(name: &str, chosen: &str, options: impl Iterator<Item = &'a str>) -> Markup {
+    html! {
+        label {
+            (name) " "
+            select name=(name) {
+                option value="" { "any" }
+                @for option in options {
+                    option value=(Text(option)) selected[option == chosen] { (Text(option)) }
+                }
+            }
+        }
     }
-    out.push_str("</select></label>");
 }
 
-fn write_row(out: &mut String, root: &Root, entry: &Entry) {
+fn row(root: &Root, entry: &Entry) -> Markup {
     let Entry { dir, kind, class, .. } = entry;
     let relative = root.relative(dir);
-    let name = if relative.as_os_str().is_empty() { dir } else { relative }.to_string_lossy();
-    let night =
-        entry.night.as_ref().map(|id| format!("?night={}", encode(id.as_bytes()))).unwrap_or_default();
-    let checkbox = match kind {
-        Kind::Run => {
-            format!("<input type=checkbox name=compare value='{}' aria-label=compare>", root.address(dir))
+    let name = if relative.as_os_str().is_empty() { dir } else { relative };
+    let mut address = root.address(&dir.join(kind.page()));
+    if let Some(id) = &entry.night {
+        address += &format!("?night={}", encode(id.as_bytes()));
+    }
+    html! {
+        tr {
+            td {
+                @if *kind == Kind::Run {
+                    input type="checkbox" name="compare" value=(root.address(dir)) aria-label="compare";
+                }
+            }
+            td {
+                (entry.started.strftime("%Y-%m-%d %H:%M"))
+                small { (kind.name()) " · " a href=(root.listing(dir)) { "files" } }
+            }
+            td {
+                (Text(head(&entry.system, NAME_CHARS)))
+                small { (Text(head(&entry.workload, NAME_CHARS))) }
+            }
+            td class=(class.name()) { (class.name()) }
+            td {
+                a href=(address) { (Text(name.display())) }
+                br;
+                (Text(head(&entry.headline, HEADLINE_CHARS)))
+            }
         }
-        _ => String::new(),
-    };
-    let _ = writeln!(
-        out,
-        "<tr><td>{checkbox}<td>{}<small>{} · <a href='{}'>files</a></small><td>{}<small>{}</small>\
-         <td class={class}>{class}<td><a href='{}{night}'>{}</a><br>{}",
-        entry.started.strftime("%Y-%m-%d %H:%M"),
-        kind.name(),
-        root.listing(dir),
-        Escaped(&head(&entry.system, NAME_CHARS)),
-        Escaped(&head(&entry.workload, NAME_CHARS)),
-        root.address(&dir.join(kind.page())),
-        Escaped(&name),
-        Escaped(&head(&entry.headline, HEADLINE_CHARS)),
-        class = class.name(),
-    );
+    }
 }

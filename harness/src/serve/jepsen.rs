@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Instant, SystemTime};
 
+use maud::{Markup, html};
 use ordeal_base::threads::Lock;
 use ordeal_history::Budget;
 use ordeal_history::check::Pipeline;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::formats::{Input, jepsen_verdict};
-use ordeal_output::escape::Escaped;
+use ordeal_report::markup::Text;
 use ordeal_report::page::{file_page, unchecked_page};
 
 use super::Server;
@@ -69,17 +70,19 @@ impl Server {
 }
 
 /// Returns the form in which a visitor chooses the check.
-pub(super) fn check_form(dir: &Path, request: &Request) -> String {
+pub(super) fn check_form(dir: &Path, request: &Request) -> Markup {
     let fields = [("model", "key-value"), ("level", "the strongest"), ("initial", "absent")];
-    let inputs = String::from_iter(fields.map(|(name, default)| {
-        let value = request.parameter(name).unwrap_or_default();
-        format!(
-            "<label>{name} <input name={name} placeholder='{default}' value='{}'></label>",
-            Escaped(&value)
-        )
-    }));
-    let verdict = jepsen_verdict(dir).map(|it| format!("Jepsen said :valid? {}. ", Escaped(&it)));
-    format!("<form>{}Ordeal checks with {inputs}<button>check</button></form>", verdict.unwrap_or_default())
+    html! {
+        form {
+            @if let Some(verdict) = jepsen_verdict(dir) { "Jepsen said :valid? " (Text(verdict)) ". " }
+            "Ordeal checks with "
+            @for (name, default) in fields {
+                @let value = request.parameter(name).unwrap_or_default();
+                label { (name) " " input name=(name) placeholder=(default) value=(Text(value)); }
+            }
+            button { "check" }
+        }
+    }
 }
 
 impl SlowPages {

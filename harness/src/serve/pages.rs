@@ -1,10 +1,11 @@
-//! The pages of results. One that is missing or from an earlier release is drawn in memory, and never stored.
+//! The pages of results. One that is missing or in an older format is drawn in memory, and never stored.
 
 use std::ffi::OsString;
 use std::fs;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
+use maud::{Markup};
 use ordeal_crash::StoredTest;
 use ordeal_history::formats::Input;
 use ordeal_report::compare::Comparison;
@@ -61,14 +62,14 @@ impl Server {
                 self.draw(request, &[], || night_page(&dir, request.parameter("night").as_deref()))?
             }
             Kind::Jepsen => {
-                links += &jepsen::check_form(&dir, request);
+                links = maud::html! { (links) (jepsen::check_form(&dir, request)) };
                 (Trust::Drawn, self.jepsen_page(&dir, request)?)
             }
         };
         Ok(Some(Response::page(trust, layout::with_links(&page, &links))))
     }
 
-    /// Draws the page that a store has for each night. One of an earlier release lacks the file.
+    /// Draws the page that a store has for each night. The store may lack the file.
     fn page_of_night(&self, path: &Path) -> Result<Option<Response>, Error> {
         let store = path.parent().filter(|dir| dir.ends_with(PAGES)).and_then(Path::parent);
         let id = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".html"));
@@ -99,7 +100,7 @@ impl Server {
         let link = |run: RunDir| {
             (self.root.relative(run.path()).display().to_string(), self.root.address(&run.report()))
         };
-        Ok(Response::page(Trust::Drawn, layout::with_links(&comparison.html(&runs.map(link)), "")))
+        Ok(Response::page(Trust::Drawn, layout::with_links(&comparison.html(&runs.map(link)), &Markup::default())))
     }
 
     /// Draws a page that may read the histories of `runs`, when there is room for them.

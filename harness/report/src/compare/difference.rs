@@ -3,9 +3,10 @@
 //! A text is split into tokens, which are words and single signs. A token differs unless it is part of a longest common
 //! subsequence, as in `diff`.
 
-use std::fmt::Write;
+use maud::{Markup, html};
+use ordeal_output::escape::ends;
 
-use ordeal_output::escape::{Escaped, ends};
+use crate::markup::Text;
 
 /// A longer word is split, so that a difference deep inside it is near the start of a token.
 const TOKEN_CHARS_MAX: usize = 24;
@@ -50,16 +51,12 @@ impl MarkedText {
         line.trim_end().to_owned()
     }
 
-    pub(super) fn html(&self) -> String {
-        let mut html = String::new();
-        for Piece { text, differs } in &self.0 {
-            if *differs {
-                let _ = write!(html, "<mark>{}</mark>", Escaped(text));
-            } else {
-                let _ = write!(html, "{}", Escaped(text));
+    pub(super) fn html(&self) -> Markup {
+        html! {
+            @for Piece { text, differs } in &self.0 {
+                @if *differs { mark { (Text(text)) } } @else { (Text(text)) }
             }
         }
-        html
     }
 
     fn push(&mut self, token: &str, differs: bool) {
@@ -141,7 +138,7 @@ mod tests {
     use super::*;
 
     fn html(one: &str, other: &str) -> [String; 2] {
-        MarkedText::pair([one, other], 9).map(|marked| marked.html())
+        MarkedText::pair([one, other], 9).map(|marked| marked.html().into_string())
     }
 
     #[test]

@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 use std::fmt::Write;
 
+use maud::{Markup, html};
 use ordeal_base::text::head;
 use ordeal_history::display::{moment, printable};
 use ordeal_output::escape::ends;
 
 use super::difference::MarkedText;
 use super::{Comparison, Latency, Template};
-use crate::markup;
-use crate::markup::cell;
-use crate::page::{END, Heading};
+use crate::markup::{self, Text, cell};
+use crate::page::Heading;
 
 const SIDES: [&str; 2] = ["A", "B"];
 /// The rows of a table, in the terminal and on a page.
@@ -70,29 +70,29 @@ impl Comparison {
     #[must_use]
     pub fn html(&self, links: &[(String, String); 2]) -> String {
         let sentence = format!("A: {}. B: {}.", self.outcomes[0].title, self.outcomes[1].title);
-        let mut page = Heading::plain("Two runs compared").begin("ordeal", &sentence);
-        for (side, ((name, address), outcome)) in SIDES.iter().zip(links.iter().zip(&self.outcomes)) {
-            let _ = writeln!(
-                page,
-                "<p><b>{side}</b> <a href=\"{}\">{}</a><br>{}</p>",
-                ordeal_output::escape::Escaped(address),
-                cell(name),
-                markup::sentence(&outcome.to_string())
-            );
-        }
-        markup::list(&mut page, "Warnings", &self.warnings);
-        page.push_str("<div class=\"pairs\">");
-        page += &self.settings_html();
-        for Section { title, header, rows, .. } in self.sections() {
-            let _ = writeln!(page, "<h2>{}</h2>", cell(&title));
-            if rows.is_empty() {
-                markup::note(&mut page, "None.");
-                continue;
+        let body = html! {
+            @for (side, ((name, address), outcome)) in SIDES.iter().zip(links.iter().zip(&self.outcomes)) {
+                p {
+                    b { (side) } " " a href=(Text(address)) { (cell(name)) }
+                    br;
+                    (markup::sentence(&outcome.to_string()))
+                }
             }
-            markup::table(&mut page, header, rows.iter().take(PAGE_ROWS_MAX).cloned());
-            markup::omitted(&mut page, rows.len(), PAGE_ROWS_MAX);
-        }
-        page + "</div>" + END
+            (markup::list("Warnings", &self.warnings))
+            div.pairs {
+                (self.settings_html())
+                @for Section { title, header, rows, .. } in self.sections() {
+                    h2 { (cell(&title)) }
+                    @if rows.is_empty() {
+                        (markup::note("None."))
+                    } @else {
+                        (markup::table(&header, rows.iter().take(PAGE_ROWS_MAX)))
+                        (markup::omitted(rows.len(), PAGE_ROWS_MAX))
+                    }
+                }
+            }
+        };
+        Heading::plain("Two runs compared", &sentence).page("ordeal", &[body])
     }
 
     /// Short values are a table. Long ones stand one above the other, with their differences underlined.
@@ -125,19 +125,27 @@ impl Comparison {
         text + &long_values
     }
 
-    fn settings_html(&self) -> String {
-        let mut html = format!("<h2>{SETTINGS_TITLE}</h2>\n");
-        if self.settings.is_empty() {
-            markup::note(&mut html, "None.");
-            return html;
+    fn settings_html(&self) -> Markup {
+        html! {
+            h2 { (SETTINGS_TITLE) }
+            @if self.settings.is_empty() {
+                (markup::note("None."))
+            } @else {
+                table.settings {
+                    thead { tr { th { "A" } th { "B" } th { "setting" } } }
+                    tbody {
+                        @for (name, values) in &self.settings {
+                            @let [one, other] = MarkedText::pair(shown(values), PAGE_COMMON_CHARS);
+                            tr {
+                                td { (one.html()) }
+                                td { (other.html()) }
+                                td { (cell(name)) }
+                            }
+                        }
+                    }
+                }
+            }
         }
-        html +=
-            "<table class=\"settings\"><thead><tr><th>A</th><th>B</th><th>setting</th></tr></thead><tbody>\n";
-        for (name, values) in &self.settings {
-            let [one, other] = MarkedText::pair(shown(values), PAGE_COMMON_CHARS).map(|value| value.html());
-            let _ = writeln!(html, "<tr><td>{one}</td><td>{other}</td><td>{}</td></tr>", cell(name));
-        }
-        html + "</tbody></table>\n"
     }
 
     fn sections(&self) -> Vec<Section> {

@@ -1,6 +1,7 @@
 //! The page of a history file that was checked by itself. There is no run, so it shows only what the file records
 //! and what the checker concluded.
 
+use maud::Markup;
 use ordeal_history::check::{Analysis, Checked, Pipeline};
 use ordeal_history::display::{Row, Status, Timeline};
 use ordeal_history::formats::{FaultNote, Origins};
@@ -10,8 +11,8 @@ use ordeal_results::artifacts::RunVerdict;
 use ordeal_results::verdict;
 use ordeal_results::verdict::{full_stop, run_verdict};
 
+use super::Heading;
 use super::sections::{drawings, guarantees, key_value_timeline};
-use super::{END, Heading};
 use crate::bands::Band;
 use crate::counterexample::Counterexample;
 use crate::entry::Entry;
@@ -100,16 +101,17 @@ fn key_value_page(of: &CheckedHistory<'_>, origins: Origins) -> String {
         (RunVerdict::NotJudged, _) => "The history has no completed operations.".to_owned(),
         _ => full_stop(&report.sentence()),
     };
-    let mut page = Heading::new(verdict, true, false).begin(name, &sentence);
-    file_summary(&mut page, name, report.counts, report.elapsed_ms);
+    let summary = file_summary(name, report.counts, report.elapsed_ms);
     let context = Context { bands: Band::of_notes(of.notes), origins, ..Context::default() };
     let timeline_data = TimelineData { context, ..key_value_timeline(history, report, &anomalies) };
-    let mut explorer = Explorer { warnings: Warnings::of_file(of.warnings), ..Explorer::default() };
-    pane(&mut explorer.details, "guarantees", "Guarantees", |pane| {
-        guarantees(pane, history, report, &anomalies, report.anomalies.len());
-    });
-    drawings(&mut page, timeline_data, None, explorer);
-    page + END
+    let guarantees = guarantees(history, report, &anomalies, report.anomalies.len());
+    let explorer = Explorer {
+        warnings: Warnings::of_file(of.warnings),
+        details: pane("guarantees", "Guarantees", &guarantees),
+        ..Explorer::default()
+    };
+    Heading::new(verdict, true, false, &sentence)
+        .page(name, &[summary, drawings(timeline_data, None, explorer)])
 }
 
 /// Returns the page of a file whose result is an [`Analysis`]. It has no table of weaker guarantees.
@@ -122,13 +124,12 @@ fn model_page(
 ) -> String {
     let isolation = analysis.isolation.as_ref();
     let verdict = run_verdict(analysis.verdict, analysis.counts.known());
-    let mut heading = Heading::new(verdict, true, isolation.is_some());
+    let mut heading = Heading::new(verdict, true, isolation.is_some(), &full_stop(&analysis.sentence));
     // The checker has named its own kinds of violations, so "not linearizable" would be the wrong title.
     if !analysis.violations.is_empty() {
         heading.verdict = analysis.verdict.to_string();
     }
-    let mut page = heading.begin(name, &full_stop(&analysis.sentence));
-    file_summary(&mut page, name, analysis.counts, analysis.elapsed_ms);
+    let summary = file_summary(name, analysis.counts, analysis.elapsed_ms);
     let timeline_data = TimelineData {
         entries,
         counterexamples: Vec::from_iter(Counterexample::of_analysis(analysis)),
@@ -136,16 +137,15 @@ fn model_page(
         ..TimelineData::default()
     };
     let explorer = Explorer { warnings: Warnings::of_file(&analysis.warnings), ..Explorer::default() };
-    drawings(&mut page, timeline_data, isolation, explorer);
-    page + END
+    heading.page(name, &[summary, drawings(timeline_data, isolation, explorer)])
 }
 
-/// Writes the counts of a file.
-fn file_summary(page: &mut String, name: &str, counts: Counts, elapsed_ms: u64) {
+/// Returns the counts of a file.
+fn file_summary(name: &str, counts: Counts, elapsed_ms: u64) -> Markup {
     let Counts { operations, ok, failed, unknown, .. } = counts;
     let outcomes = format!("{ok} ok, {failed} failed, {unknown} unknown");
-    markup::note(
-        page,
-        &format!("{name} · {operations} operations: {outcomes} · checked in {}", seconds(elapsed_ms)),
-    );
+    markup::note(&format!(
+        "{name} · {operations} operations: {outcomes} · checked in {}",
+        seconds(elapsed_ms)
+    ))
 }

@@ -1,6 +1,7 @@
 //! The page of a run. Besides the history it shows what only a run records, such as logs, leaders and coverage.
 //! Most of that is read from the run's directory.
 
+use maud::html;
 use ordeal_history::Budget;
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::display::Row;
@@ -14,7 +15,7 @@ use ordeal_results::verdict::histories::RunHistory;
 use ordeal_results::verdict::{Concluded, histories};
 
 use super::sections::{drawings, guarantees, key_value_timeline};
-use super::{END, Heading, HeadingStyle};
+use super::{Heading, HeadingStyle};
 use crate::bands::Band;
 use crate::counterexample::Counterexample;
 use crate::explorer::{Explorer, pane};
@@ -23,7 +24,7 @@ use crate::listing::entries;
 use crate::messages::Messages;
 use crate::timeline::{Mark, TimelineData};
 use crate::warnings::Warnings;
-use crate::{assertions, availability, diagnosis, lanes, logs, markup, messages, run, stopped};
+use crate::{assertions, availability, diagnosis, lanes, logs, messages, run, stopped};
 
 /// Returns the report of a run. Coverage and consistency models are read from the run's directory.
 #[must_use]
@@ -41,7 +42,7 @@ pub fn html_filtered(of: &Concluded, filter: &dyn Fn(String) -> String) -> Strin
     run_page(of, None, filter)
 }
 
-/// Writes the sections of a run's page, from top to bottom.
+/// Assembles the sections of a run's page, from top to bottom.
 fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> String) -> String {
     let result = of.result.clone().diagnosed().named();
     let RunResult { dir, summary, coverage, .. } = &result;
@@ -52,26 +53,24 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let drawn = DrawnHistory::read(of, &result);
 
     // The verdict and the settings.
-    let mut page = match missing_operations(of) {
+    let heading = match missing_operations(of) {
         Some(warning) => cut_off_heading(&result, &warning),
         None => run_heading(&result, drawn.isolation.is_some()),
     };
-    run::settings(&mut page, &result);
+    let mut sections = vec![run::settings(&result)];
 
     // What went wrong.
     let mut explorer = Explorer { warnings: Warnings::of_run(&result, filter), ..Explorer::default() };
-    if let Some(coverage) = coverage {
-        assertions::failures(&mut explorer.cause, coverage);
-    }
     let diagnosis = filtered_diagnosis(&result, filter);
-    if let Some(diagnosis) = &diagnosis {
-        diagnosis::section(&mut explorer.cause, diagnosis);
-    }
+    explorer.cause = html! {
+        @if let Some(coverage) = coverage { (assertions::failures(coverage)) }
+        @if let Some(diagnosis) = &diagnosis { (diagnosis::section(diagnosis)) }
+    };
 
     // The logs.
-    logs::section(&mut explorer.log_data, dir, &names, diagnosis.as_ref(), filter);
+    explorer.log_data = logs::data(dir, &names, diagnosis.as_ref(), filter);
     if is_routed {
-        messages::logs(&mut page, dir, summary.settings.nodes);
+        sections.push(messages::logs(dir, summary.settings.nodes));
     }
 
     // The views of the history. Of too many file calls or messages, they keep those nearest to the failure.
@@ -94,25 +93,28 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     explorer.messages = Messages::of_run(dir, &names, messages_focus_ns, around_ns);
 
     // The details.
-    let panes = &mut explorer.details;
-    pane(panes, "faults", "Faults", |pane| {
-        run::faults(pane, &spans, &named_events);
-        availability::table(pane, summary.availability.as_ref(), &spans, dir, speed_factor(&result));
-    });
-    pane(panes, "metrics", "Metrics", |pane| run::metrics(pane, &result));
-    if let Some(coverage) = coverage {
-        pane(panes, "coverage", "Coverage", |pane| run::coverage(pane, coverage));
-    }
-    if drawn.isolation.is_none() && drawn.has_key_verdicts(of) {
-        pane(panes, "guarantees", "Guarantees", |pane| {
-            guarantees(pane, &of.history, &of.report, &summary.anomalies, summary.anomalies_count);
-        });
-    }
-    pane(panes, "stopped", "Stopped", |pane| {
-        stopped::section(pane, summary.stopped.as_ref(), &of.saved_files)
-    });
-    drawings(&mut page, data, drawn.isolation.as_ref(), explorer);
-    page + END
+    let faults = html! {
+        (run::faults(&spans, &named_events))
+        @if let Some(availability) = &summary.availability {
+            (availability::section(availability, &spans, dir, speed_factor(&result)))
+        }
+    };
+    explorer.details = html! {
+        (pane("faults", "Faults", &faults))
+        (pane("metrics", "Metrics", &run::metrics(&result)))
+        @if let Some(coverage) = coverage {
+            (pane("coverage", "Coverage", &run::coverage(coverage)))
+        }
+        @if drawn.isolation.is_none() && drawn.has_key_verdicts(of) {
+            @let guarantees = guarantees(&of.history, &of.report, &summary.anomalies, summary.anomalies_count);
+            (pane("guarantees", "Guarantees", &guarantees))
+        }
+        @if let Some(stop) = &summary.stopped {
+            (pane("stopped", "Stopped", &stopped::section(stop, &of.saved_files)))
+        }
+    };
+    sections.push(drawings(data, drawn.isolation.as_ref(), explorer));
+    heading.page(&summary.run, &sections)
 }
 
 /// The data that the page needs to draw a history, besides [`Concluded`].
@@ -215,37 +217,36 @@ fn missing_operations(run: &Concluded) -> Option<String> {
     ))
 }
 
-/// Starts the page of a run whose stored outcome is about more operations than the page can draw.
-fn cut_off_heading(result: &RunResult, warning: &str) -> String {
+/// Returns the heading of a run whose stored outcome is about more operations than the page can draw.
+fn cut_off_heading(result: &RunResult, warning: &str) -> Heading {
     let outcome = result.outcome();
-    let mut page = Heading::open("incomplete history").begin(&result.summary.run, warning);
-    markup::note(&mut page, &format!("When it ended, the run was {}: {}", outcome.title, outcome.headline));
-    page
+    let note = format!("When it ended, the run was {}: {}", outcome.title, outcome.headline);
+    Heading { note: Some(note), ..Heading::open("incomplete history", warning) }
 }
 
-/// Starts the page of a run with its outcome.
+/// Returns the heading with the outcome of a run.
 ///
 /// A run can fail although its history is valid, for example when a node crashes. The heading shows the most
 /// serious problem, and the verdict on the history moves to a note if it is not that problem.
-fn run_heading(result: &RunResult, is_isolation: bool) -> String {
+fn run_heading(result: &RunResult, is_isolation: bool) -> Heading {
     let summary = &result.summary;
     let outcome = result.outcome();
 
     // Take the title from the outcome, unless the heading has the more precise "isolation violated".
-    let mut heading = Heading::new(summary.verdict, outcome.exit == 0, is_isolation);
+    let mut heading = Heading::new(summary.verdict, outcome.exit == 0, is_isolation, &summary.sentence);
     let violates_isolation = is_isolation && summary.verdict == RunVerdict::NotLinearizable;
     if !violates_isolation {
         heading.verdict.clone_from(&outcome.title);
     }
 
     // If the headline is about the history, no note is needed.
-    let Some(history) = &outcome.history else { return heading.begin(&summary.run, &summary.sentence) };
+    let Some(history) = &outcome.history else { return heading };
 
     // Otherwise lead with the other problem, and mark it as a failure if it is the system's.
     if let Some(Cause::Cluster | Cause::Requirement | Cause::Availability) = Cause::of_code(outcome.exit) {
         heading.style = HeadingStyle::FAILED;
     }
-    let mut page = heading.begin(&summary.run, &outcome.headline);
-    markup::note(&mut page, &format!("The history is {history}"));
-    page
+    heading.sentence.clone_from(&outcome.headline);
+    heading.note = Some(format!("The history is {history}"));
+    heading
 }

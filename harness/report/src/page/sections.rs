@@ -1,7 +1,6 @@
 //! The sections that the pages of runs and of files share: the drawings of a history, and its guarantees.
 
-use std::fmt::Write;
-
+use maud::{Markup, html};
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::display::times;
 use ordeal_history::{GuaranteeReport, GuaranteeStatus, History, Report, Verdict, check_guarantees};
@@ -36,43 +35,41 @@ pub(super) fn key_value_timeline<'a>(
     }
 }
 
-/// Writes the counterexample and the views of the history.
+/// Returns the counterexample and the views of the history.
 ///
 /// An isolation anomaly is drawn as a cycle of dependencies, and any other counterexample is listed. Without either,
 /// a note names the anomalies that the isolation level allows, if any were found.
 pub(super) fn drawings(
-    page: &mut String,
     mut data: TimelineData<'_>,
     isolation: Option<&IsolationReport>,
     mut explorer: Explorer,
-) {
+) -> Markup {
+    let mut note = Markup::default();
     if let Some(isolation) = isolation
         && let [first, others @ ..] = isolation.anomalies.as_slice()
     {
         data.counterexamples = isolation.anomalies.iter().map(Counterexample::of_anomaly).collect();
-        cycle::section(&mut explorer.proof, first, &data.context.origins);
-        cycle::others(&mut explorer.proof, others, &data.context.origins);
+        explorer.proof = cycle::section(first, others, &data.context.origins);
     } else if let Some(first) = data.counterexamples.first() {
-        first.section(&mut explorer.proof, &data.entries, &data.context);
+        explorer.proof = first.section(&data.entries, &data.context);
     } else if let Some(isolation) = isolation
         && !isolation.allowed.is_empty()
     {
         let allowed = isolation.allowed.join(", ");
-        markup::note(page, &format!("Found, but not prohibited at this level: {allowed}."));
+        note = markup::note(&format!("Found, but not prohibited at this level: {allowed}."));
     }
-    explorer.section(page, &data);
+    html! { (note) (explorer.section(&data)) }
 }
 
-/// Writes which guarantees held, and lists the first of `count` anomalies.
+/// Says which guarantees held, and lists the first of `count` anomalies.
 pub(super) fn guarantees(
-    page: &mut String,
     history: &History,
     report: &Report,
     anomalies: &[AnomalyRecord],
     count: usize,
-) {
+) -> Markup {
     if history.operations.is_empty() {
-        return;
+        return Markup::default();
     }
     let guarantees = check_guarantees(history, report);
 
@@ -86,20 +83,19 @@ pub(super) fn guarantees(
     for guarantee in &guarantees.verdicts {
         rows.push(guarantee_row(guarantee));
     }
-    let _ = writeln!(page, "<h2>Consistency guarantees</h2>");
-    markup::table(page, ["guarantee", "verdict", "example"], rows.into_iter());
-
-    // The statistics. The first line of the description would repeat the table.
-    for line in describe_guarantees(&guarantees).iter().skip(1) {
-        markup::note(page, &full_stop(line));
-    }
-    if let Some(worst) = &guarantees.staleness.worst {
-        markup::note(page, &format!("The stalest read: {worst}."));
-    }
-
-    // The list of anomalies.
     let sentences: Vec<String> = anomalies.iter().map(|anomaly| anomaly.sentence.clone()).collect();
-    markup::foldable(page, "All anomalies", count, |page| markup::items(page, &sentences, count));
+    html! {
+        h2 { "Consistency guarantees" }
+        (markup::table(&["guarantee", "verdict", "example"], rows))
+        // The first line of the description would repeat the table.
+        @for line in describe_guarantees(&guarantees).iter().skip(1) {
+            (markup::note(&full_stop(line)))
+        }
+        @if let Some(worst) = &guarantees.staleness.worst {
+            (markup::note(&format!("The stalest read: {worst}.")))
+        }
+        (markup::foldable("All anomalies", count, &markup::items(&sentences, count)))
+    }
 }
 
 /// Returns the cells for one guarantee: its name, its verdict, and its first violation.

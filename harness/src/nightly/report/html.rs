@@ -1,14 +1,12 @@
 //! A night's page: changes, findings, then coverage, then the trend. It needs no script and no network.
 
-use std::fmt::{self, Write};
-
+use maud::{Markup, html};
 use ordeal_base::text::head;
-use ordeal_output::escape::Escaped;
-use ordeal_report::page::STYLE as COMMON_STYLE;
+use ordeal_report::markup::{self, Text};
 use ordeal_results::artifacts::FaultTable;
 
 use super::changes::Change;
-use super::{Finding, Link, Report, Status, duration, plural};
+use super::{Finding, Link, Night, Report, Status, duration, plural};
 use crate::nightly::build::Build;
 use crate::nightly::child_run::scenario_situation;
 use crate::nightly::store::PAGE;
@@ -19,6 +17,12 @@ const STRIP_NIGHTS: usize = 14;
 /// Groups that one row of the trend links to.
 const LINKS_MAX: usize = 6;
 const BUILD_CHARS_MAX: usize = 16;
+/// The width of the longest bar of the trend.
+const BAR_PIXELS: u64 = 120;
+const PROFILE_COLUMNS: [&str; 8] =
+    ["Profile", "Time", "Passed", "Failed", "Inconclusive", "Operations", "Faults", "Crash states"];
+const TREND_COLUMNS: [&str; 8] =
+    ["Night", "Build", "Result", "Runs", "Failed", "Operations", "Coverage", "Findings"];
 
 impl Report {
     /// Returns the page for the top of the store.
@@ -33,215 +37,226 @@ impl Report {
 
     /// `root` leads from the page to the store.
     fn html_below(&self, root: &str) -> String {
-        let mut out = String::new();
-        self.write_page(&mut out, root).expect("writing to a string cannot fail");
-        out
-    }
-
-    fn write_page(&self, out: &mut String, root: &str) -> fmt::Result {
-        let (headline, night) = (self.headline(), &self.night);
+        let headline = self.headline();
+        let night = &self.night;
         let class = match night.result() {
             "Passed" => "valid",
             "Failed" => "bad",
             _ => "open-verdict",
         };
-        writeln!(
-            out,
-            "<!doctype html>\n<html lang=en><meta charset=utf-8>\
-             <meta name=viewport content='width=device-width,initial-scale=1'>\
-             <title>Ordeal nightly. {headline}</title><style>{COMMON_STYLE}{STYLE}</style>\n\
-             <main><header class={class}><h1>{headline}</h1><p class=dim>Ordeal nightly, started {}, exit code {}</p>",
-            night.started, night.exit
-        )?;
-        for notice in self.notices() {
-            writeln!(out, "<p class=lead>{}</p>", Escaped(&notice))?;
-        }
-        out.push_str("</header>");
-        if !root.is_empty() {
-            write!(out, "<p><a href={root}{PAGE}>← The newest night</a></p>")?;
-        }
-        self.write_changes(out)?;
-        out.push_str("<dl class=facts>");
-        for (name, value) in self.facts() {
-            writeln!(out, "<div><dt>{name}<dd>{}</div>", Escaped(&value))?;
-        }
-        out.push_str("</dl>");
-        links(out, root, "Runs of the canary", &self.canary_runs)?;
-        for (title, groups) in self.sections() {
-            writeln!(out, "<h2>{title}</h2>")?;
-            groups.into_iter().try_for_each(|group| self.write_group(out, root, group))?;
-        }
-        self.write_coverage(out)?;
-        self.write_trend(out, root)?;
-        if root.is_empty() {
-            out.push_str(
-                "<p class=dim>Also as <a href=report.json>JSON</a> and <a href=summary.md>Markdown</a>.",
-            );
-        }
-        writeln!(out, "</main></html>")
+        let body = html! {
+            header class=(class) {
+                h1 { (Text(&headline)) }
+                p.dim { "Ordeal nightly, started " (night.started) ", exit code " (night.exit) }
+                @for notice in self.notices() { p.lead { (Text(notice)) } }
+            }
+            @if !root.is_empty() { p { a href={ (root) (PAGE) } { "← The newest night" } } }
+            (changes(&self.changes()))
+            dl.facts {
+                @for (name, value) in self.facts() { div { dt { (name) } dd { (Text(value)) } } }
+            }
+            (links(root, "Runs of the canary", &self.canary_runs))
+            @for (title, groups) in self.sections() {
+                h2 { (title) }
+                @for group in groups { (self.group_html(root, group)) }
+            }
+            h2 { "Coverage" }
+            (self.roles_html())
+            (self.situations_html())
+            (self.profiles_html())
+            h2 { "Trend" }
+            (self.trend_html(root))
+            @if root.is_empty() {
+                p.dim { "Also as " a href="report.json" { "JSON" } " and " a href="summary.md" { "Markdown" } "." }
+            }
+        };
+        markup::document(&format!("Ordeal nightly. {headline}"), &[], STYLE, &body)
     }
 
-    fn write_changes(&self, out: &mut String) -> fmt::Result {
-        let changes = self.changes();
-        if changes.is_empty() {
-            return Ok(());
-        }
-        out.push_str("<h2>Since the last night</h2><dl id=changes>");
-        for Change { title, text, group } in changes {
-            let link = group.map(|id| format!(" <a href=#g{id}><code>{id}</code></a>")).unwrap_or_default();
-            writeln!(out, "<dt>{title}<dd>{}{link}", Escaped(&text))?;
-        }
-        writeln!(out, "</dl>")
-    }
-
-    fn write_group(&self, out: &mut String, root: &str, group: &Finding) -> fmt::Result {
+    fn group_html(&self, root: &str, group: &Finding) -> Markup {
         let Finding { id, status, .. } = group;
-        let open = if group.fails_night { " open" } else { "" };
-        let tone = if *status <= Status::Returned && group.fails_night { " alert" } else { "" };
-        write!(
-            out,
-            "<details class=group id=g{id}{open}><summary><span class='status{tone}'>{status}</span> <b>{}</b> \
-             <code>{id}</code><span class=strip>",
-            Escaped(&group.signature)
-        )?;
-        for night in self.nights.iter().take(STRIP_NIGHTS).rev() {
-            let runs = night.failures.get(id).copied().unwrap_or(0);
-            let class = if runs > 0 { " class=alert" } else { "" };
-            write!(out, "<i{class} title='{}: {}'></i>", night.started, plural(runs, "run"))?;
-        }
-        writeln!(
-            out,
-            "</span><br><span class=dim>{}</span></summary><p>{}</p><pre class=command>{}</pre>",
-            Escaped(&group.details()),
-            Escaped(group.printed_message()),
-            Escaped(&group.command)
-        )?;
-        if let Some(command) = &group.recheck {
-            writeln!(out, "<p>To check the kept image again:<pre class=command>{}</pre>", Escaped(command))?;
-        }
-        let builds = group
-            .builds
-            .lines()
-            .into_iter()
-            .map(|(title, build)| format!("<dt>{title}<dd>{}", Escaped(&build)));
-        writeln!(out, "<dl class=builds>{}</dl>", String::from_iter(builds))?;
-        links(out, root, "Reports", &group.reports)?;
+        let is_alert = *status <= Status::Returned && group.fails_night;
         let schedule = group.schedule.as_deref().unwrap_or("");
-        for (title, open, text) in [("Last output", " open", &*group.output), ("Schedule", "", schedule)] {
-            if !text.is_empty() {
-                writeln!(
-                    out,
-                    "<details{open}><summary>{title}</summary><pre>{}</pre></details>",
-                    Escaped(text)
-                )?;
+        html! {
+            details.group id={ "g" (id) } open[group.fails_night] {
+                summary {
+                    span.status.alert[is_alert] { (status) } " " b { (Text(&group.signature)) } " " code { (id) }
+                    span.strip {
+                        @for night in self.nights.iter().take(STRIP_NIGHTS).rev() {
+                            @let runs = night.failures.get(id).copied().unwrap_or(0);
+                            i.alert[runs > 0] title={ (night.started) ": " (plural(runs, "run")) } {}
+                        }
+                    }
+                    br;
+                    span.dim { (Text(group.details())) }
+                }
+                p { (Text(group.printed_message())) }
+                pre.command { (Text(&group.command)) }
+                @if let Some(command) = &group.recheck {
+                    p { "To check the kept image again:" }
+                    pre.command { (Text(command)) }
+                }
+                dl.builds {
+                    @for (title, build) in group.builds.lines() { dt { (title) } dd { (Text(build)) } }
+                }
+                (links(root, "Reports", &group.reports))
+                @if !group.output.is_empty() {
+                    details open { summary { "Last output" } pre { (Text(&group.output)) } }
+                }
+                @if !schedule.is_empty() {
+                    details { summary { "Schedule" } pre { (Text(schedule)) } }
+                }
             }
         }
-        writeln!(out, "</details>")
     }
 
-    fn write_coverage(&self, out: &mut String) -> fmt::Result {
-        out.push_str("<h2>Coverage</h2>");
-        if let [header, rows @ ..] = &self.by_role.grid()[..]
-            && !rows.is_empty()
-        {
-            let escaped =
-                |row: &Vec<String>| Vec::from_iter(row.iter().map(|text| Escaped(text).to_string()));
-            table(out, "roles", &escaped(header).join("<th>"), rows.iter().map(escaped))?;
-            writeln!(out, "<p class=dim>{}</p>", FaultTable::LEGEND)?;
+    fn roles_html(&self) -> Markup {
+        html! {
+            @if let [header, rows @ ..] = &self.by_role.grid()[..] && !rows.is_empty() {
+                @let rows = html! {
+                    @for row in rows { tr { @for text in row { td { (Text(text)) } } } }
+                };
+                (table("roles", header, &rows))
+                p.dim { (FaultTable::LEGEND) }
+            }
         }
+    }
+
+    /// Lists the goals and the scenarios, the rarest first.
+    fn situations_html(&self) -> Markup {
         let prefix = scenario_situation("");
-        let (scenarios, situations): (Vec<_>, Vec<_>) =
-            self.coverage.iter().partition(|(name, _)| name.starts_with(&prefix));
-        for (title, open, mut rows) in
-            [("goals reached", " open", situations), ("scenarios run", "", scenarios)]
-        {
-            if rows.is_empty() {
-                continue;
+        let mut all = Vec::from_iter(self.coverage.iter().map(|(name, &runs)| (name, runs)));
+        all.sort_by_key(|&(_, runs)| runs);
+        let (scenarios, goals): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|(name, _)| name.starts_with(&prefix));
+        html! {
+            @for (title, is_open, rows) in [("goals reached", true, goals), ("scenarios run", false, scenarios)] {
+                @if !rows.is_empty() {
+                    @let reached = rows.iter().filter(|&&(_, runs)| runs > 0).count();
+                    details open[is_open] {
+                        summary { (reached) " of " (rows.len()) " " (title) }
+                        ul.situations {
+                            @for (name, runs) in rows {
+                                li {
+                                    (Text(name.trim_start_matches(&prefix))) " "
+                                    span { @if runs == 0 { b { "never" } } @else { (plural(runs, "run")) } }
+                                }
+                            }
+                        }
+                    }
+                }
             }
-            rows.sort_by_key(|(_, runs)| **runs);
-            let (reached, all) = (rows.iter().filter(|(_, runs)| **runs > 0).count(), rows.len());
-            write!(out, "<details{open}><summary>{reached} of {all} {title}</summary><ul class=situations>")?;
-            for (name, &runs) in rows {
-                let count = if runs == 0 { "<b>never</b>".to_owned() } else { plural(runs, "run") };
-                writeln!(out, "<li>{} <span>{count}</span>", Escaped(name.trim_start_matches(&prefix)))?;
-            }
-            out.push_str("</ul></details>");
         }
-        let rows = self.profiles.iter().map(|(name, stats)| {
-            let counts = stats.counts;
-            let skipped = stats.skipped.as_ref().map(|reason| format!(" (skipped: {})", Escaped(reason)));
-            let mut cells =
-                vec![format!("{}{}", Escaped(name), skipped.unwrap_or_default()), duration(counts.time_ms)];
-            let numbers = [
-                counts.passed,
-                counts.failed,
-                counts.inconclusive,
-                counts.operations,
-                counts.faults,
-                counts.crash_states,
-            ];
-            cells.extend(numbers.map(|number| number.to_string()));
-            cells
-        });
-        table(out, "profiles", "Profile,Time,Passed,Failed,Inconclusive,Operations,Faults,Crash states", rows)
     }
 
-    fn write_trend(&self, out: &mut String, root: &str) -> fmt::Result {
-        out.push_str("<h2>Trend</h2>");
+    fn profiles_html(&self) -> Markup {
+        let rows = html! {
+            @for (name, stats) in &self.profiles {
+                @let counts = stats.counts;
+                tr {
+                    td {
+                        (Text(name))
+                        @if let Some(reason) = &stats.skipped { " (skipped: " (Text(reason)) ")" }
+                    }
+                    td { (duration(counts.time_ms)) }
+                    td { (counts.passed) }
+                    td { (counts.failed) }
+                    td { (counts.inconclusive) }
+                    td { (counts.operations) }
+                    td { (counts.faults) }
+                    td { (counts.crash_states) }
+                }
+            }
+        };
+        table("profiles", &PROFILE_COLUMNS, &rows)
+    }
+
+    fn trend_html(&self, root: &str) -> Markup {
         let runs_max = self.nights.iter().map(|night| night.counts.runs).fold(1, u64::max);
-        let rows = self.nights.iter().map(|night| {
-            let counts = night.counts;
-            let parts = [("ok", counts.passed), ("fail", counts.failed), ("unknown", counts.inconclusive)];
-            let bar = String::from_iter(parts.map(|(color, runs)| {
-                format!(
-                    "<i style='width:{}px;background:var(--{color})'></i>",
-                    (runs * 120).div_ceil(runs_max)
-                )
-            }));
-            let findings = self.groups.iter().filter(|group| group.is_finding());
-            let groups = findings.filter(|finding| night.failures.contains_key(&finding.id));
-            let link = |finding: &Finding| {
-                format!("<a href=#g{0} title='{1}'>{0}</a> ", finding.id, Escaped(&finding.signature))
-            };
-            let more = if groups.clone().count() > LINKS_MAX { "…" } else { "" };
-            vec![
-                format!("<a href='{root}{}'>{}</a>", Escaped(&night.page), night.started),
-                night.build.as_ref().map(short_name).unwrap_or_default(),
-                night.result().to_owned(),
-                format!("<span class=runs title='{counts}'>{bar}</span> {}", counts.runs),
-                counts.failed.to_string(),
-                counts.operations.to_string(),
-                format!("{} of {}", night.situations_reached, night.situations),
-                groups.take(LINKS_MAX).map(link).collect::<String>() + more,
-            ]
-        });
-        table(out, "trend", "Night,Build,Result,Runs,Failed,Operations,Coverage,Findings", rows)
+        let rows = html! {
+            @for night in &self.nights {
+                tr {
+                    td { a href={ (root) (Text(&night.page)) } { (night.started) } }
+                    td { @if let Some(build) = &night.build { (short_name(build)) } }
+                    td { (night.result()) }
+                    td { (bar(night, runs_max)) " " (night.counts.runs) }
+                    td { (night.counts.failed) }
+                    td { (night.counts.operations) }
+                    td { (night.situations_reached) " of " (night.situations) }
+                    td { (self.finding_links(night)) }
+                }
+            }
+        };
+        table("trend", &TREND_COLUMNS, &rows)
+    }
+
+    fn finding_links(&self, night: &Night) -> Markup {
+        let findings = self.groups.iter().filter(|group| group.is_finding());
+        let findings = Vec::from_iter(findings.filter(|finding| night.failures.contains_key(&finding.id)));
+        html! {
+            @for finding in findings.iter().take(LINKS_MAX) {
+                a href={ "#g" (finding.id) } title=(Text(&finding.signature)) { (finding.id) } " "
+            }
+            @if findings.len() > LINKS_MAX { "…" }
+        }
+    }
+}
+
+fn changes(changes: &[Change]) -> Markup {
+    html! {
+        @if !changes.is_empty() {
+            h2 { "Since the last night" }
+            dl #changes {
+                @for Change { title, text, group } in changes {
+                    dt { (title) }
+                    dd {
+                        (Text(text))
+                        @if let Some(id) = group { " " a href={ "#g" (id) } { code { (id) } } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Draws the runs of a night, in a colour for each result.
+fn bar(night: &Night, runs_max: u64) -> Markup {
+    let counts = night.counts;
+    let parts = [("ok", counts.passed), ("fail", counts.failed), ("unknown", counts.inconclusive)];
+    html! {
+        span.runs title=(counts) {
+            @for (color, runs) in parts {
+                @let width = (runs * BAR_PIXELS).div_ceil(runs_max);
+                i style=(format!("width:{width}px;background:var(--{color})")) {}
+            }
+        }
     }
 }
 
 /// The hash at the end tells builds apart.
-fn short_name(build: &Build) -> String {
+fn short_name(build: &Build) -> Markup {
     let name = build.label.as_deref().or(build.system.rsplit([' ', ':']).next()).unwrap_or_default();
-    format!("<span title='{}'>{}</span>", Escaped(&build.to_string()), Escaped(&head(name, BUILD_CHARS_MAX)))
+    html! { span title=(Text(build)) { (Text(head(name, BUILD_CHARS_MAX))) } }
 }
 
-fn links(out: &mut String, root: &str, title: &str, links: &[Link]) -> fmt::Result {
-    let link = |Link { name, path, .. }: &Link| {
-        format!("<li><a href='{root}{}'>{}</a>", Escaped(path), Escaped(name))
-    };
-    let links = String::from_iter(links.iter().map(link));
-    if links.is_empty() { Ok(()) } else { writeln!(out, "<p>{title}:<ul class=links>{links}</ul>") }
-}
-
-/// The cells are HTML.
-fn table(out: &mut String, id: &str, columns: &str, rows: impl Iterator<Item = Vec<String>>) -> fmt::Result {
-    writeln!(
-        out,
-        "<div class=wide tabindex=0><table id={id}><thead><tr><th>{}<tbody>",
-        columns.replace(',', "<th>")
-    )?;
-    for cells in rows {
-        writeln!(out, "<tr><td>{}", cells.join("<td>"))?;
+fn links(root: &str, title: &str, links: &[Link]) -> Markup {
+    html! {
+        @if !links.is_empty() {
+            p { (title) ":" }
+            ul.links {
+                @for Link { name, path, .. } in links { li { a href={ (root) (Text(path)) } { (Text(name)) } } }
+            }
+        }
     }
-    writeln!(out, "</table></div>")
+}
+
+fn table(id: &str, columns: &[impl AsRef<str>], rows: &Markup) -> Markup {
+    html! {
+        div.wide tabindex="0" {
+            table id=(id) {
+                thead { tr { @for name in columns { th { (Text(name.as_ref())) } } } }
+                tbody { (rows) }
+            }
+        }
+    }
 }

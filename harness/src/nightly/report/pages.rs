@@ -1,5 +1,7 @@
 //! A page for each night, to which the trend and the kept runs link.
 
+use maud::{DOCTYPE, html};
+
 use super::Report;
 use crate::nightly::record::Record;
 use crate::nightly::store::{self, PAGES, Store};
@@ -21,7 +23,8 @@ impl Report {
     /// The other shards of a night lead to the page of its first.
     pub(super) fn write_own_page(&self, store: &Store) -> anyhow::Result<()> {
         let redirect =
-            format!("<!doctype html><meta http-equiv=refresh content='0;url={}.html'>\n", self.id());
+            html! { (DOCTYPE) meta http-equiv="refresh" content={ "0;url=" (self.id()) ".html" }; };
+        let redirect = redirect.into_string();
         for id in &self.night.records {
             let text = if id == self.id() { self.html_in_pages() } else { redirect.clone() };
             let path = store.dir.join(page_of(id));
