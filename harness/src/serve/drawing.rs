@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ordeal_history::check::Interim;
 
-use super::http::Error;
+use super::response::Error;
 
 const QUICK_SLOTS: usize = 4;
 /// A search may use 2 GiB of memory.

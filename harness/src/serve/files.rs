@@ -11,8 +11,9 @@ use ordeal_report::markup::Text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use super::catalog::Kind;
-use super::http::{Body, Error, HTML, Request, Response, TEXT, Trust};
 use super::layout;
+use super::request::Request;
+use super::response::{Body, Error, HTML, Response, TEXT, Trust};
 
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 const LISTED_MAX: usize = 5_000;

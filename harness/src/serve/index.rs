@@ -9,8 +9,9 @@ use ordeal_report::markup::Text;
 
 use super::catalog::{Class, Entry, Kind};
 use super::files::{Root, encode};
-use super::http::{Request, Response};
 use super::layout;
+use super::request::Request;
+use super::response::Response;
 
 const ROWS_MAX: usize = 200;
 const HEADLINE_CHARS: usize = 200;

@@ -17,7 +17,8 @@ use ordeal_report::page::{file_page, unchecked_page};
 
 use super::Server;
 use super::drawing::{Demand, QUICK_TIME};
-use super::http::{Error, Request};
+use super::request::Request;
+use super::response::Error;
 
 const CACHED_PAGES_MAX: usize = 8;
 

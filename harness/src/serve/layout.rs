@@ -7,7 +7,7 @@ use ordeal_report::markup::{self, Text};
 
 use super::catalog::Kind;
 use super::files::Root;
-use super::http::{Error, Response, Trust};
+use super::response::{Error, Response, Trust};
 
 const STYLE: PreEscaped<&str> = PreEscaped(include_str!("style.css"));
 

@@ -15,13 +15,15 @@
 //! is followed out of it, and a page that is stored in it runs in a sandbox that can read nothing else.
 
 mod catalog;
+mod connections;
 mod drawing;
 mod files;
-mod http;
 mod index;
 mod jepsen;
 mod layout;
 mod pages;
+mod request;
+mod response;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -31,8 +33,9 @@ use ordeal_client::audience::Audience;
 use self::catalog::Catalog;
 use self::drawing::{Drawing, QUICK_TIME};
 use self::files::Root;
-use self::http::{Request, Response};
 use self::jepsen::SlowPages;
+use self::request::Request;
+use self::response::{Error, Response};
 
 struct Server {
     root: Root,
@@ -49,18 +52,18 @@ pub(crate) fn run(listener: &TcpListener, audience: Audience, dir: PathBuf) -> !
         drawing: Drawing::new(QUICK_TIME),
         slow_pages: SlowPages::default(),
     };
-    http::serve(listener, audience, &|request| {
+    connections::serve(listener, audience, &|request| {
         server.respond(request).unwrap_or_else(|error| layout::error_page(&error))
     })
 }
 
 impl Server {
-    fn respond(&self, request: &Request) -> Result<Response, http::Error> {
+    fn respond(&self, request: &Request) -> Result<Response, Error> {
         if request.path.as_os_str().is_empty() && request.parameter("files").is_none() {
             return match request.parameter("compare") {
                 Some(_) => self.compare(request),
                 None => {
-                    let entries = self.catalog.entries(&self.root).map_err(http::Error::unreadable)?;
+                    let entries = self.catalog.entries(&self.root).map_err(Error::unreadable)?;
                     Ok(index::page(&self.root, entries, request))
                 }
             };

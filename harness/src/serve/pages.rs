@@ -2,10 +2,10 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use maud::{Markup};
+use maud::Markup;
 use ordeal_crash::StoredTest;
 use ordeal_history::formats::Input;
 use ordeal_report::compare::Comparison;
@@ -17,7 +17,8 @@ use percent_encoding::percent_decode;
 
 use super::catalog::Kind;
 use super::drawing::Demand;
-use super::http::{Body, Error, Request, Response, Trust};
+use super::request::Request;
+use super::response::{Body, Error, Response, Trust};
 use super::{Server, jepsen, layout};
 use crate::nightly::report::Report;
 use crate::nightly::store::{PAGES, read_records};
@@ -88,8 +89,8 @@ impl Server {
         let [newer, older] = Vec::from_iter(request.parameters("compare"))[..] else {
             return Err(Error::new(400, "a comparison needs exactly two runs: go back, and check two"));
         };
-        let open = |address: &OsString| {
-            let path = PathBuf::from(OsString::from_vec(percent_decode(address.as_bytes()).collect()));
+        let open = |address: &[u8]| {
+            let path = PathBuf::from(OsString::from_vec(percent_decode(address).collect()));
             let dir = self.root.resolve(path.strip_prefix("/").unwrap_or(&path))?;
             self.root.confine(&dir)?;
             run_at(&dir)
@@ -100,7 +101,10 @@ impl Server {
         let link = |run: RunDir| {
             (self.root.relative(run.path()).display().to_string(), self.root.address(&run.report()))
         };
-        Ok(Response::page(Trust::Drawn, layout::with_links(&comparison.html(&runs.map(link)), &Markup::default())))
+        Ok(Response::page(
+            Trust::Drawn,
+            layout::with_links(&comparison.html(&runs.map(link)), &Markup::default()),
+        ))
     }
 
     /// Draws a page that may read the histories of `runs`, when there is room for them.
