@@ -9,17 +9,8 @@ use super::{Condition, Filter, FilterError, Term};
 
 const FIELDS: &str =
     "f, outcome, node, key, client, time, latency, error, reason, fault, value, id and index";
-const UNITS: [(&str, i128); 8] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("ms", 1_000_000),
-    ("s", BILLION),
-    ("m", 60 * BILLION),
-    ("min", 60 * BILLION),
-    ("h", 3_600 * BILLION),
-];
-const BILLION: i128 = 1_000_000_000;
+/// The units that the page's parser knows too.
+const UNITS: [&str; 8] = ["ns", "us", "µs", "ms", "s", "m", "min", "h"];
 /// The digits of the largest `u64`.
 const DIGITS_MAX: usize = 20;
 const CHARS_MAX: usize = 2_000;
@@ -169,8 +160,9 @@ fn duration(text: &str) -> Option<i128> {
     let Some(end) = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.') else {
         return integer(text);
     };
-    let (_, unit_ns) = UNITS.iter().find(|(name, _)| *name == &text[end..])?;
-    let (whole, fraction) = text[..end].split_once('.').unwrap_or((&text[..end], "0"));
-    let billionths = integer(&format!("{fraction:0<9}")).filter(|_| (1..=9).contains(&fraction.len()))?;
-    Some(integer(whole)? * unit_ns + billionths * unit_ns / BILLION)
+    let (number, unit) = text.split_at(end);
+    if number.ends_with('.') || !UNITS.contains(&unit) {
+        return None;
+    }
+    ordeal_client::duration::parse(text).ok()?.as_nanos().try_into().ok()
 }

@@ -145,6 +145,7 @@ function range(text, number) {
 function duration(text) {
   const [, whole, fraction = "0", unit] = /^([0-9]{1,20})(?:\.([0-9]{1,9}))?([a-zµ]+)$/.exec(text) ?? [];
   const unitNs = UNITS.get(unit);
-  if (unitNs === undefined) return integer(text);
+  const splitsNanosecond = unit === "ns" && text.includes(".");
+  if (unitNs === undefined || splitsNanosecond) return integer(text);
   return BigInt(whole) * unitNs + (BigInt(fraction.padEnd(9, "0")) * unitNs) / BILLION;
 }

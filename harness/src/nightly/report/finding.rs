@@ -67,7 +67,7 @@ pub(super) struct Finding {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Status {
     New,
-    /// Released programs know only the other three.
+    /// The documented JSON has only three statuses. The field `returned` tells this one from `Known`.
     #[serde(rename = "known")]
     Returned,
     Known,

@@ -14,6 +14,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ordeal_base::text::head;
 use ordeal_history::display::counted;
@@ -453,12 +454,13 @@ impl fmt::Display for Counts {
     }
 }
 
+/// Formats a time to the second, or to the minute from an hour on.
 pub(crate) fn duration(ms: u64) -> String {
-    match (ms + 500) / 1_000 {
-        seconds @ ..60 => format!("{seconds}s"),
-        seconds @ ..3_600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        seconds => format!("{}h{:02}m", seconds / 3_600, seconds / 60 % 60),
+    let mut seconds = (ms + 500) / 1_000;
+    if seconds >= 3_600 {
+        seconds -= seconds % 60;
     }
+    ordeal_client::duration::format(Duration::from_secs(seconds))
 }
 
 /// Returns the exit code of a night that must have all of its shards.
