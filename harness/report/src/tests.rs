@@ -158,7 +158,7 @@ fn check_markup(html: &str) {
         let name = tag.trim_start_matches('/').split([' ', '/']).next().unwrap_or_default();
         if tag.starts_with('/') {
             assert_eq!(open.pop(), Some(name), "</{name}> closes nothing");
-        } else if !tag.ends_with('/') && !["!doctype", "meta", "br", "input"].contains(&name) {
+        } else if !tag.ends_with('/') && !["!DOCTYPE", "meta", "br", "input"].contains(&name) {
             open.push(name);
         }
     }
