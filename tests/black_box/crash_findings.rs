@@ -131,7 +131,7 @@ fn a_stored_test_with_version_2_of_its_commands_opens_and_fails_again() {
         json!(["work/data"])
     );
     example.run("report crash-commands-2 --again").exits(0);
-    assert!(example.read("crash-commands-2/report.html").contains("<g class='lost'>"));
+    assert!(example.read("crash-commands-2/report.html").contains("<g class=\"lost\">"));
 }
 
 #[test]

@@ -163,11 +163,11 @@ fn nothing_outside_the_directory_is_served_and_no_stored_script_can_read() {
     for (request, status) in [
         ("GET / HTTP/1.1\r\nHost: rebound.example\r\n\r\n", "403"),
         ("GET / HTTP/1.1\r\nHost: localhost.rebound.example:80\r\n\r\n", "403"),
-        ("GET / HTTP/1.1\r\nHost: localhost\r\nHost: rebound.example\r\n\r\n", "403"),
+        ("GET / HTTP/1.1\r\nHost: localhost\r\nHost: rebound.example\r\n\r\n", "400"),
         ("GET / HTTP/1.0\r\n\r\n", "403"),
         ("DELETE /run HTTP/1.1\r\nHost: localhost\r\n\r\n", "405"),
         ("\u{1}\r\n\r\n", "400"),
-        (&format!("GET /{} HTTP/1.1\r\n", "x".repeat(40_000)), "431"),
+        (&format!("GET /{} HTTP/1.1\r\n", "x".repeat(40_000)), "414"),
         ("HEAD / HTTP/1.1\r\nHost: LOCALHOST:9\r\n\r\n", "200"),
     ] {
         let response = server.send(request);

@@ -315,6 +315,6 @@ fn a_night_has_long_outages_and_shows_the_table() {
     let report = example.json("nightly --system . --config night.toml --budget 5m --jobs 1 --fail-fast", 10);
     let faults = ["db", "worker"].map(|role| &report["by_role"][role]["pause"]["faults"]);
     assert_eq!(faults, [1, 0], "{report}");
-    assert!(example.read("ordeal-nightly/index.html").contains("<th>clock<th>db<th>worker"));
+    assert!(example.read("ordeal-nightly/index.html").contains("<th>clock</th><th>db</th><th>worker</th>"));
     assert!(example.read("ordeal-nightly/summary.md").contains("never"));
 }

@@ -121,7 +121,7 @@ pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &Maelstrom
         let request = Request {
             flags,
             schedule: None,
-            faults: faults.clone().into(),
+            faults: faults,
             checks: Checks::default(),
             environment,
         };

@@ -21,10 +21,12 @@ const FRAGMENT_BYTES: Range<usize> = 6..400;
 const URL_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// The escapes of Ordeal's own files and of most logs: JSON, also inside a page; HTML; Markdown; a shell; a terminal.
-const ESCAPES: [fn(&str) -> String; 6] = [
+const ESCAPES: [fn(&str) -> String; 7] = [
     json,
     |text| json(text).replace('<', "\\u003c"),
     |text| Escaped(text).to_string(),
+    // Most escapers of HTML, maud among them, leave apostrophes alone.
+    |text| Escaped(text).to_string().replace("&#39;", "'"),
     markdown,
     |text| text.replace('\'', r"'\''"),
     printable,
