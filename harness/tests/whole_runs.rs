@@ -21,8 +21,9 @@ use ordeal_lab::{Choice, LabKind, NetChoice};
 use ordeal_output::exit::Cause;
 use ordeal_output::interrupt::Interrupt;
 use ordeal_output::progress::Screen;
-use ordeal_plan::{Entry, Fault, Trigger, Victims};
-use ordeal_plan::{FaultKind, Options, ReadLevel, Settings, WorkloadName, draw};
+use ordeal_plan::{
+    Entry, Fault, FaultKind, Options, ReadLevel, Settings, Trigger, Victims, WorkloadName, draw,
+};
 use ordeal_report::text;
 use ordeal_results::artifacts::{Event, RunResult, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
 use ordeal_results::verdict::{RunFacts, conclude};

@@ -37,7 +37,7 @@ pub(super) fn section(
                         td { (linked_name(fault, spans, kinds)) }
                         td { (seconds(fault.began_ns / 1_000_000)) }
                         (metrics(&fault.metrics, split.as_ref().map(|split| split.of_fault(fault.fault))))
-                        td { (Text(concurrent(fault, spans, kinds))) }
+                        td { (Text(concurrent(fault, spans))) }
                     }
                 }
             }
@@ -104,14 +104,10 @@ fn linked_name(fault: &FaultUnavailability, spans: &[FaultSpan], kinds: &LoggedK
 }
 
 /// Names the concurrent faults, which may have affected the measurement.
-fn concurrent(fault: &FaultUnavailability, spans: &[FaultSpan], kinds: &LoggedKinds) -> String {
+fn concurrent(fault: &FaultUnavailability, spans: &[FaultSpan]) -> String {
     let named = |number: &usize| spans.iter().find(|span| span.fault == *number);
-    let names: Vec<String> = fault
-        .concurrent
-        .iter()
-        .filter_map(named)
-        .map(|span| shown(&span.name, kinds.of(span.fault, span.kind)))
-        .collect();
+    let names: Vec<String> =
+        fault.concurrent.iter().filter_map(named).map(|span| shown(&span.name, span.kind)).collect();
     head(&names.join(", "), NAME_CHARS)
 }
 

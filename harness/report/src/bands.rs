@@ -22,7 +22,7 @@ pub struct Band {
 impl Band {
     pub fn of_span(span: &FaultSpan) -> Band {
         Band {
-            kind: span.kind.to_string(),
+            kind: span.kind.category().to_string(),
             name: span.name.clone(),
             // As in the headline and the logs: a fault can take effect before it counts as applied.
             from_ns: span.asked_ns(),

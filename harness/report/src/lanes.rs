@@ -88,7 +88,7 @@ pub(super) fn of_run(
             fault.name.split(|it: char| !it.is_alphanumeric()).any(|word| word == lane.name)
         };
         let mut others = Vec::from_iter(faults.iter().filter(hits).filter_map(|fault| {
-            let (state, label) = match fault.kind {
+            let (state, label) = match fault.kind.category() {
                 FaultKind::Pause => ("paused", "paused"),
                 FaultKind::Disk => ("disk", &*names.in_own_text(&fault.name)),
                 _ if fault.stops_nodes() && !has_exits => ("down", "down"),

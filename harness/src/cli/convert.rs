@@ -151,7 +151,7 @@ fn notes(span: &FaultSpan) -> Vec<FaultNote> {
     let note = |time_ns: u64, what: &str, value: String| FaultNote {
         time_ns,
         process: ":nemesis".to_owned(),
-        what: format!(":{what}-{}", span.kind),
+        what: format!(":{what}-{}", span.kind.category()),
         value,
     };
     let name = edn_text(&span.name);

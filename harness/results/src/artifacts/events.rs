@@ -45,6 +45,7 @@ pub enum Event {
         /// The fault's index in the plan.
         fault: usize,
         /// The kind.
+        #[serde(flatten, with = "kind_fields")]
         kind: FaultKind,
         /// A description that names the nodes: `kill n3`, `isolate n2 (n2 | n1 n3 n4 n5)`.
         name: String,
@@ -72,6 +73,7 @@ pub enum Event {
         /// The fault's index in the plan.
         fault: usize,
         /// The kind.
+        #[serde(flatten, with = "kind_fields")]
         kind: FaultKind,
         /// A description.
         name: String,
@@ -168,10 +170,6 @@ impl EventLog {
     /// # Errors
     /// If the file cannot be written.
     pub fn write(&self, event: &Event) -> Result<(), StoreError> {
-        self.append(event)
-    }
-
-    pub(super) fn append(&self, event: &impl Serialize) -> Result<(), StoreError> {
         let mut line = serde_json::to_vec(event).expect("our types always have a JSON form");
         line.push(b'\n');
         let mut file = self.file.locked();
@@ -291,12 +289,34 @@ impl FaultSpan {
 
     /// Whether the fault ends the processes of its nodes.
     pub fn stops_nodes(&self) -> bool {
-        matches!(self.kind, FaultKind::Kill | FaultKind::Power | FaultKind::Damage)
+        matches!(self.kind.category(), FaultKind::Kill | FaultKind::Power | FaultKind::Damage)
     }
 
     /// Describes the evidence.
     #[must_use]
     pub fn proof(&self) -> String {
         self.began.iter().map(|evidence| evidence.proof.as_str()).collect::<Vec<_>>().join("; ")
+    }
+}
+
+/// Stores a fault's kind as the fields `kind`, which has its category, and `true_kind`. Some logs lack the second.
+mod kind_fields {
+    use ordeal_plan::FaultKind;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    #[derive(Serialize, Deserialize)]
+    struct Fields {
+        kind: FaultKind,
+        #[serde(default)]
+        true_kind: String,
+    }
+
+    pub(super) fn serialize<S: Serializer>(kind: &FaultKind, serializer: S) -> Result<S::Ok, S::Error> {
+        Fields { kind: kind.category(), true_kind: kind.name().to_owned() }.serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<FaultKind, D::Error> {
+        let fields = Fields::deserialize(deserializer)?;
+        Ok(FaultKind::find(&fields.true_kind).unwrap_or(fields.kind))
     }
 }

@@ -32,14 +32,6 @@ pub struct VerifiedFault {
     pub links: BTreeSet<Link>,
 }
 
-/// An [`Event`] has only the category.
-#[derive(serde::Serialize)]
-struct FaultEvent<'a> {
-    #[serde(flatten)]
-    event: &'a Event,
-    true_kind: &'a str,
-}
-
 /// A run's event log with the run's clock.
 #[derive(Clone, Copy)]
 pub struct FaultLog<'a> {
@@ -70,7 +62,7 @@ impl FaultLog<'_> {
     ) -> Logged {
         let verified = VerifiedFault { number: fault, kind, nodes: Vec::new(), links: BTreeSet::new() };
         self.events.verified.locked().push(verified);
-        self.write(&Event::FaultBegan { fault, kind: kind.category(), name, links, evidence, done }, kind)
+        self.events.write(&Event::FaultBegan { fault, kind, name, links, evidence, done })
     }
 
     /// Records what a fault that has begun has hit.
@@ -86,16 +78,12 @@ impl FaultLog<'_> {
 
     pub fn missed(self, FaultEntry { number: fault, kind, name }: FaultEntry, reason: &str) -> Logged {
         let (at_ns, reason) = ((self.now_ns)(), reason.to_owned());
-        self.write(&Event::FaultMissed { at_ns, fault, kind: kind.category(), name, reason }, kind)
+        self.events.write(&Event::FaultMissed { at_ns, fault, kind, name, reason })
     }
 
     /// Logs a fault of the plan that was not injected.
     pub fn skipped(self, number: usize, fault: &Fault, reason: &str) -> Logged {
         self.missed(FaultEntry { number, kind: fault.kind, name: fault.to_string() }, reason)
-    }
-
-    fn write(self, event: &Event, kind: FaultKind) -> Logged {
-        self.events.append(&FaultEvent { event, true_kind: kind.name() })
     }
 }
 
@@ -113,24 +101,20 @@ pub struct LoggedKinds(BTreeMap<usize, FaultKind>);
 impl LoggedKinds {
     /// Reads them. A log that is missing or damaged is reported by the code that reads its events.
     pub fn read(dir: &RunDir) -> LoggedKinds {
-        #[derive(serde::Deserialize)]
-        struct Line {
-            fault: usize,
-            true_kind: String,
-        }
+        LoggedKinds::in_events(&dir.read_events().unwrap_or_default())
+    }
+
+    pub fn in_events(events: &[Event]) -> LoggedKinds {
         let mut kinds = BTreeMap::new();
-        let log = std::fs::read(dir.events()).unwrap_or_default();
-        for line in String::from_utf8_lossy(&log).lines() {
-            if let Ok(Line { fault, true_kind }) = serde_json::from_str(line)
-                && let Some(kind) = FaultKind::find(&true_kind)
-            {
-                kinds.insert(fault, kind);
+        for event in events {
+            if let Event::FaultBegan { fault, kind, .. } | Event::FaultMissed { fault, kind, .. } = event {
+                kinds.insert(*fault, *kind);
             }
         }
         LoggedKinds(kinds)
     }
 
-    /// Returns the kind of a fault. Some stored logs have only its category.
+    /// Returns the kind of a fault of which a summary has the category.
     pub fn of(&self, number: usize, category: FaultKind) -> FaultKind {
         self.0.get(&number).copied().unwrap_or(category)
     }

@@ -71,7 +71,7 @@ impl RunDir {
         }
         for span in spans(&events) {
             let (name, stops) = (&span.name, span.stops_nodes());
-            let kind = if stops || span.kind == FaultKind::Disk { Crash } else { Fault };
+            let kind = if stops || span.kind.category() == FaultKind::Disk { Crash } else { Fault };
             // A node may log its reaction before the fault counts as applied.
             let began = Incident::new(span.asked_ns(), kind, format!("fault: {name}"));
             all.push(Incident { until_ns: span.undone_ns().unwrap_or(u64::MAX), ..began });

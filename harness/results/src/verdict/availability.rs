@@ -174,7 +174,7 @@ impl Measurements<'_> {
             all.iter().filter(|other| other.fault != span.fault && other.in_force(began_ns, effect_ns));
         FaultUnavailability {
             fault: span.fault,
-            kind: span.kind,
+            kind: span.kind.category(),
             name: span.name.clone(),
             began_ns,
             ended_ns,

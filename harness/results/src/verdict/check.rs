@@ -116,7 +116,7 @@ fn significance(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> Si
     let culprit = culprit(anomaly, history);
     let from_ns = culprit.map_or(anomaly.at_ns, |operation| operation.invoked_ns);
     let node: Option<NodeId> = culprit.and_then(|operation| operation.node.as_ref()?.parse().ok());
-    let rank = |span: &FaultSpan| match span.kind {
+    let rank = |span: &FaultSpan| match span.kind.category() {
         FaultKind::Partition if node.is_some_and(|node| span.cuts_off(node)) => 3,
         FaultKind::Partition => 2,
         _ => 1,

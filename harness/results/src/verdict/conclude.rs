@@ -94,7 +94,8 @@ fn relevant_packets(dir: &RunDir, summary: &Summary, events: &[Event]) -> Option
     let violation = summary.stopped.as_ref().map(|stop| stop.returned_ns);
     let violation = violation.or_else(|| Some(summary.anomalies.first()?.at_ns));
     let spans = spans(events);
-    let impaired = spans.iter().find(|span| span.kind == FaultKind::Packets).map(FaultSpan::verified_ns);
+    let impaired =
+        spans.iter().find(|span| span.kind.category() == FaultKind::Packets).map(FaultSpan::verified_ns);
     packets_around(dir, violation.or(impaired)?)
 }
 
@@ -136,7 +137,7 @@ pub fn conclude(
     let checked = &check.checked;
     let run_metrics = metrics(&checked.history, window(&events, &checked.history));
     let unavailability = unavailability(&plan, &events, &*requests(dir, &checked.history)?);
-    let kinds = LoggedKinds::read(dir);
+    let kinds = LoggedKinds::in_events(&events);
     let required =
         check_requirements(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default(), &kinds);
     let verdict = verdict(&facts, &check, &problems);
@@ -361,11 +362,12 @@ fn fault_counts(plan: &Plan, events: &[Event], spans: &[FaultSpan]) -> Vec<Fault
     // Scripts and episodes choose their faults as they run.
     let is_reactive = plan.scenario.is_some() || has_episodes(&plan.entries);
     let counts = FaultKind::families().map(|kind| {
-        let of_kind = || spans.iter().filter(move |span| span.kind == kind);
+        let of_kind = || spans.iter().filter(move |span| span.kind.category() == kind);
         let verified = of_kind().count();
 
         let undone = of_kind().filter(|span| !span.undone.is_empty()).count();
-        let missed = |event: &&Event| matches!(event, Event::FaultMissed { kind: of, .. } if *of == kind);
+        let missed =
+            |event: &&Event| matches!(event, Event::FaultMissed { kind: of, .. } if of.category() == kind);
         let missed = events.iter().filter(missed).count();
         let planned = if is_reactive { verified + missed } else { plan.count(kind) };
         FaultCount { kind, planned, verified, undone, missed }

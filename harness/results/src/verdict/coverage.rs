@@ -34,7 +34,9 @@ pub fn complete(coverage: &mut Coverage, run: &Concluded) {
     let completions = run.history.operations.iter().filter_map(|operation| operation.answered_ns());
     coverage.operations_during_faults = completions.filter(is_faulty).count() as u64;
     for &kind in &run.plan.settings.faults {
-        coverage
-            .count(&format!("{kind} fault"), spans.iter().filter(|span| span.kind == kind).count() as u64);
+        coverage.count(
+            &format!("{kind} fault"),
+            spans.iter().filter(|span| span.kind.category() == kind).count() as u64,
+        );
     }
 }

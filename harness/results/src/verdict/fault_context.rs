@@ -132,7 +132,7 @@ fn list(spans: &[&FaultSpan]) -> String {
     let mut entries = Vec::new();
     for span in spans {
         // The name of a partition, such as `cut n1 | n2`, does not say what it is.
-        let name = if span.kind == FaultKind::Partition { title(span) } else { span.name.clone() };
+        let name = if span.kind.category() == FaultKind::Partition { title(span) } else { span.name.clone() };
         entries.push(format!("{name} at {}", moment(span.asked_ns())));
     }
     entries.join(", ")
@@ -141,16 +141,16 @@ fn list(spans: &[&FaultSpan]) -> String {
 /// Orders faults by how likely they are to cost data.
 fn destructiveness(span: &FaultSpan) -> usize {
     let kinds = [FaultKind::Damage, FaultKind::Power, FaultKind::Kill, FaultKind::Disk, FaultKind::Partition];
-    kinds.iter().position(|kind| *kind == span.kind).unwrap_or(kinds.len())
+    kinds.iter().position(|kind| *kind == span.kind.category()).unwrap_or(kinds.len())
 }
 
 fn title(span: &FaultSpan) -> String {
-    let kind = span.kind.to_string();
+    let kind = span.kind.category().to_string();
     if let Some(rest) = span.name.strip_prefix("packets ") {
         return format!("the packet fault ({rest})");
     }
     // `kill n3` names its kind, but `isolate n2 (…)` does not.
-    match span.kind {
+    match span.kind.category() {
         _ if span.name.contains(&kind) => format!("the {}", span.name),
         FaultKind::Partition => format!("the partition {}", span.name),
         _ => format!("the {kind} fault ({})", span.name),
