@@ -4,13 +4,12 @@
 //! stopped, so that no other action sees the node in that state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use ordeal_base::threads::Lock;
 use rustix::process::{Resource, Rlimit};
 
 use super::process::Process;
@@ -21,7 +20,7 @@ const THROTTLE_PERIOD: Duration = Duration::from_millis(50);
 
 /// An active resource limit.
 #[derive(Debug)]
-pub enum ActiveLimit {
+pub(crate) enum ActiveLimit {
     /// CPU throttling, which ends when this is dropped.
     Time(Throttle),
     /// A lowered rlimit, with the main pid and each process's previous limit.
@@ -30,7 +29,7 @@ pub enum ActiveLimit {
 
 /// A resource that has an rlimit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Limited {
+pub(crate) enum Limited {
     Files,
     Memory,
 }
@@ -54,7 +53,7 @@ impl Limited {
 
 /// A thread that throttles a node.
 #[derive(Debug)]
-pub struct Throttle {
+pub(crate) struct Throttle {
     /// Dropping this stops the thread.
     end: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -64,14 +63,12 @@ impl Throttle {
     /// The receiver gets the evidence of the first stop.
     pub(super) fn start(
         process: &Arc<Process>,
-        action_lock: &Arc<Mutex<()>>,
         percent: u32,
     ) -> anyhow::Result<(Throttle, Receiver<anyhow::Result<String>>)> {
         let ((end, ended), (proof_sender, verification)) = (mpsc::channel(), mpsc::channel());
-        let (process, action_lock) = (Arc::clone(process), Arc::clone(action_lock));
+        let process = Arc::clone(process);
         let thread = std::thread::Builder::new().name("slow a node".to_owned());
-        let thread =
-            thread.spawn(move || throttle(&process, &action_lock, percent, &ended, &proof_sender))?;
+        let thread = thread.spawn(move || throttle(&process, percent, &ended, &proof_sender))?;
         Ok((Throttle { end: Some(end), thread: Some(thread) }, verification))
     }
 }
@@ -87,7 +84,6 @@ impl Drop for Throttle {
 
 fn throttle(
     process: &Process,
-    action_lock: &Mutex<()>,
     percent: u32,
     ended: &Receiver<()>,
     proof_sender: &Sender<anyhow::Result<String>>,
@@ -96,7 +92,7 @@ fn throttle(
     let is_over = |pause| ended.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
     for round in 0u64.. {
         {
-            let _guard = action_lock.locked();
+            let _guard = process.lock_actions();
             // A node that is paused or down needs no throttling.
             let pid = match process.state() {
                 NodeState::Up { .. } => process.signal(Signal::SIGSTOP),

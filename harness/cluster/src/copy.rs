@@ -14,9 +14,10 @@ use ordeal_lab::disk::Disks;
 use ordeal_lab::disk::image::Image;
 use ordeal_system::System;
 
-use super::external::MARKER;
-use super::running::KILL_TIME_MAX;
-use super::{Cluster, ClusterConfig, Crash};
+use crate::environment::Purpose;
+use crate::processes::KILL_TIME_MAX;
+use crate::supervisor::markers;
+use crate::{Cluster, ClusterConfig, Crash, StartOptions};
 
 /// Its nodes are killed when this is dropped, and their disks are discarded.
 pub struct ClusterCopy(Cluster);
@@ -30,47 +31,57 @@ impl ClusterCopy {
         images: &[(NodeId, Image)],
         start_time: Duration,
     ) -> anyhow::Result<ClusterCopy> {
-        fs::write(config.dir.join(MARKER), "")?;
+        markers::store_set_up(&config.dir, true)?;
         for node in config.nodes.iter().chain(&config.spares) {
             let dir = config.dir.join(node.to_string());
             let _ = fs::remove_dir_all(&dir);
             fs::create_dir(&dir)?;
-            fs::write(dir.join(MARKER), "")?;
+            markers::store_initialized(&config.dir, *node)?;
         }
         let config = ClusterConfig { disks: Disks::Plain, clocks: false, ..config.clone() };
-        let mut copy = ClusterCopy(Cluster::prepare((config, speed), lab, system, Arc::new(|| 0))?);
-        copy.0.start_time = start_time;
+        let options = StartOptions { speed, ..StartOptions::default() };
+        let copy =
+            ClusterCopy(Cluster::prepare(config, lab, system, Arc::new(|| 0), options, Purpose::Test)?);
+        let cluster = &copy.0;
+        cluster.supervisor().assume_booted(start_time);
         for (node, image) in images {
             let mut image = image.clone();
-            copy.0.lifecycle().lock_files(*node).iter().for_each(|path| image.remove(Path::new(path)));
-            let disk = image.mount(&copy.0.data_dir(*node), false)?;
-            copy.0.slots.entry(*node).and_modify(|slot| slot.disk = Some(disk));
+            if let Some(system) = cluster.system().external() {
+                for path in system.version_of(*node).lock_files(*node) {
+                    image.remove(Path::new(path));
+                }
+            }
+            cluster.disks().adopt(*node, image.mount(&cluster.data_dir(*node), false)?);
         }
         // The files hold times of the original's clocks, which must not go back.
-        copy.0.replace_clocks(&copy.0.all_nodes())?;
+        cluster.replace_clocks()?;
         Ok(copy)
     }
 
     /// Starts nodes, and waits for them as a restart does.
     pub fn start_nodes(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
-        concurrently(nodes, |&node| self.0.start_node(node, false)).map(drop)
+        concurrently(nodes, |&node| self.0.supervisor().start_node(node, false)).map(drop)
     }
 
     pub fn start_exited(&self) -> anyhow::Result<()> {
-        let mut exited = self.0.slots.iter().filter(|(_, slot)| slot.process.has_failed_late());
-        exited.try_for_each(|(&node, _)| self.0.spawn_node(node, false).map(drop))
+        for (node, process) in self.0.processes().all() {
+            if process.has_failed_late() {
+                self.0.supervisor().spawn(node, false)?;
+            }
+        }
+        Ok(())
     }
 
     pub fn first_crash(&self) -> Option<Crash> {
-        self.0.crashes().into_iter().min_by_key(|crash| crash.at)
+        self.0.processes().crashes().into_iter().min_by_key(|crash| crash.at)
     }
 }
 
 impl Drop for ClusterCopy {
     fn drop(&mut self) {
-        let _ = concurrently(self.0.slots.values(), |slot| {
-            slot.process.end(Signal::SIGKILL, KILL_TIME_MAX);
-            slot.disk.iter().try_for_each(|disk| disk.unmount())
+        let _ = concurrently(self.0.processes().all(), |(node, process)| {
+            process.end(Signal::SIGKILL, KILL_TIME_MAX);
+            self.0.disks().find(node).map_or(Ok(()), |disk| disk.unmount())
         });
     }
 }

@@ -5,19 +5,19 @@
 
 use std::os::fd::OwnedFd;
 use std::process::{Child, ExitStatus};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use anyhow::ensure;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getsid};
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
-use ordeal_lab::disk::Disk;
 use ordeal_lab::machine::{Entry, Stdin};
 use ordeal_lab::sandbox::command::{Launch, Session};
 
-use super::running::Slot;
-use super::{Cluster, NodeState, describe_state};
+use crate::environment::Environment;
+use crate::launcher::Launcher;
+use crate::{NodeDisks, NodeState, Processes, describe_state};
 
 /// Most servers listen only on the address of their node.
 const IP_VARIABLE: &str = "NODE_IP";
@@ -51,28 +51,37 @@ impl Guest {
     }
 }
 
-impl Cluster {
+/// The guests of all nodes.
+pub struct Guests {
+    env: Arc<Environment>,
+    processes: Arc<Processes>,
+    disks: Arc<NodeDisks>,
+    launcher: Arc<Launcher>,
+    running: Mutex<Vec<(NodeId, Weak<Guest>)>>,
+}
+
+impl Guests {
     /// Starts a command with the network, the files and the environment of a node, which may be down. With `has_terminal`,
     /// the first of the standard streams is a new terminal for it to control.
-    pub fn start_guest(
+    pub fn start(
         &self,
         node: NodeId,
         words: &[String],
         streams: [OwnedFd; 3],
         has_terminal: bool,
     ) -> anyhow::Result<Arc<Guest>> {
-        let slot = self.slot(node)?;
+        let host = self.processes.get(node)?;
         // In the middle of a power loss, the disk is not mounted.
-        let _no_fault = slot.action_lock.locked();
-        let state = self.state(node);
+        let _no_fault = host.lock_actions();
+        let state = host.state();
         ensure!(
             !matches!(state, NodeState::Paused { .. }),
             "{node} cannot run it: {}",
             describe_state(&state)
         );
         ensure!(!words.is_empty(), "there is no command");
-        let mut process = self.lifecycle().process_in(self, node, words)?;
-        if let Some(address) = self.address(node) {
+        let mut process = self.launcher.process_in(node, words)?;
+        if let Some(address) = self.env.address(node) {
             process.set_variable(IP_VARIABLE, &address.ip().to_string());
         }
         let mut enters_container = false;
@@ -86,27 +95,38 @@ impl Cluster {
                 container.env.entry("TERM".to_owned()).or_insert("xterm".to_owned());
             }
         }
-        let namespace = self.lab.namespace(node);
+        let namespace = self.env.lab.namespace(node);
+        let disk = self.disks.find(node);
         let session = if has_terminal { Session::Terminal } else { Session::Plain };
         let mut launch = Launch { session: Some(session), ..process.launch() };
         if !enters_container {
             launch.namespace = namespace.as_deref();
-            launch.disk = slot.disk.as_ref().map(Disk::socket);
+            launch.disk = disk.as_ref().map(|disk| disk.socket());
         }
         let [stdin, stdout, stderr] = streams;
         let child = launch.wrap(&process.command).stdin(stdin).stdout(stdout).stderr(stderr).spawn()?;
         let guest = Arc::new(Guest(Mutex::new(child)));
-        let mut guests = slot.guests.locked();
-        guests.retain(|guest| guest.strong_count() > 0);
-        guests.push(Arc::downgrade(&guest));
+        let mut guests = self.running.locked();
+        guests.retain(|(_, guest)| guest.strong_count() > 0);
+        guests.push((node, Arc::downgrade(&guest)));
         Ok(guest)
     }
-}
 
-impl Slot {
-    pub(super) fn kill_guests(&self) {
-        for guest in self.guests.locked().drain(..).filter_map(|guest| guest.upgrade()) {
-            guest.kill();
+    pub(crate) fn new(
+        env: Arc<Environment>,
+        processes: Arc<Processes>,
+        disks: Arc<NodeDisks>,
+        launcher: Arc<Launcher>,
+    ) -> Guests {
+        Guests { env, processes, disks, launcher, running: Mutex::default() }
+    }
+
+    /// Kills the guests of a node.
+    pub(crate) fn kill(&self, node: NodeId) {
+        for (_, guest) in self.running.locked().extract_if(.., |(host, _)| *host == node) {
+            if let Some(guest) = guest.upgrade() {
+                guest.kill();
+            }
         }
     }
 }

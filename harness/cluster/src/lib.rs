@@ -1,43 +1,45 @@
 //! A cluster of real processes, and the verified faults that can be injected into it.
 //!
-//! [`running`] starts, queries and stops the cluster, with the steps that `lifecycle` selects for the system.
-//! `boot` orders the first starts of a system file, `settle` says when a start that may be repeated has succeeded, and
-//! `roles` says which kind each node is of, and `traffic` which nodes talk to each other.
-//! `ports` waits for the ports that no probe covers.
-//! `faults` performs each [`Action`]. `process` supervises one node, using
-//! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
-//! `restart` deals with a `crash`, and `failed_start` marks a node's own errors. `freeze` stops all nodes for
-//! inspection. `single` and `copy` run nodes on images. `stalls` has what function stalls need, and
-//! `manual` what a local cluster does.
+//! A [`Cluster`] holds its parts, and hands each [`Action`] to one of them. A part keeps its own state for each node:
+//!
+//! - [`Processes`]: states and crashes; kills, pauses and power losses.
+//! - [`Supervisor`]: every start, graceful stops, and the nodes that are lost. Its `Launcher` builds the processes.
+//! - [`NodeDisks`], [`NodeClocks`], [`Network`] and `Limits`: each resource with its faults.
+//! - [`NodeFiles`]: corruption and rollbacks. [`Membership`]: the system's status and admin APIs.
+//! - [`Stalls`] and [`Guests`]: function stalls, and a user's commands in the nodes of a local cluster.
+//!
+//! `process` watches one node, using `tree`, `log`, `log_files` and the `/proc` readers in `proof`. [`single`] and
+//! [`copy`] run nodes on images.
 
 #![expect(missing_docs, reason = "private to the workspace")]
 
 mod active_limit;
-mod after_start;
-mod boot;
+mod clocks;
+mod cluster;
 pub mod copy;
 mod crash;
-mod external;
-mod failed_start;
-mod faults;
+mod disks;
+mod dispatch;
+mod environment;
+mod files;
 mod freeze;
 mod guest;
-pub mod lifecycle;
+mod launcher;
+mod limits;
 mod log;
 mod log_files;
-mod manual;
+mod membership;
+mod network;
 pub mod observe;
-mod ports;
+mod per_node;
 mod process;
+mod processes;
 mod proof;
-mod restart;
 mod roles;
-mod routed;
-pub mod running;
-mod settle;
 pub mod single;
 mod spawner;
 mod stalls;
+mod supervisor;
 mod traffic;
 mod tree;
 
@@ -55,15 +57,22 @@ use ordeal_lab::{Impairment, Link};
 use ordeal_system::Unmoved;
 use serde::{Deserialize, Serialize};
 
+pub use self::clocks::NodeClocks;
+pub use self::cluster::{Cluster, StartOptions};
 pub use self::crash::Crash;
-pub use self::failed_start::FailedStart;
-pub use self::faults::stop::StopPolicy;
-pub use self::freeze::Frozen;
-pub use self::guest::Guest;
+pub use self::disks::NodeDisks;
+pub use self::environment::Clock;
+pub use self::files::NodeFiles;
+pub use self::guest::{Guest, Guests};
 pub use self::log::{TIMES_HEADER, TIMES_SUFFIX};
+pub use self::membership::Membership;
+pub use self::network::Network;
+pub use self::processes::Processes;
 pub use self::proof::until;
 pub use self::roles::roles_of;
-pub use self::running::{Clock, Cluster};
+pub use self::stalls::Stalls;
+pub use self::supervisor::markers::is_set_up;
+pub use self::supervisor::{FailedStart, Supervisor};
 
 /// An operation on a cluster. It counts only once its effect is verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -247,6 +256,9 @@ pub struct NotVerified {
     /// Whether the node never encountered the fault. This is a missed fault rather than an error.
     pub unmet: bool,
 }
+
+/// The time at which an action was applied, and the evidence.
+type Verification = anyhow::Result<(u64, String)>;
 
 /// The reason why a node did not encounter a fault.
 #[derive(Debug, thiserror::Error)]

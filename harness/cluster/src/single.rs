@@ -9,13 +9,13 @@ use nix::sys::signal::Signal;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_lab::Lab;
-use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::{Disk, Disks};
 use ordeal_system::System;
 
-use super::external::MARKER;
-use super::running::KILL_TIME_MAX;
-use super::{Cluster, ClusterConfig};
+use crate::environment::Purpose;
+use crate::processes::KILL_TIME_MAX;
+use crate::supervisor::Stage;
+use crate::{Cluster, ClusterConfig, StartOptions};
 
 pub const NODE: NodeId = NodeId(1);
 
@@ -43,71 +43,62 @@ impl SingleNode {
             disks: Disks::Plain,
             clocks: false,
         };
-        let cluster = Cluster::prepare((config, Speed::REAL), lab, system, Arc::new(|| 0))?;
-        cluster.lifecycle().initialize_once(&cluster, NODE)?;
+        let cluster =
+            Cluster::prepare(config, lab, system, Arc::new(|| 0), StartOptions::default(), Purpose::Test)?;
+        cluster.supervisor().initialize_once(NODE)?;
         Ok(SingleNode { cluster, stdout: Mutex::default() })
     }
 
     /// Names the simulated disk that is mounted over the data directory.
-    pub fn use_disk(&mut self, disk: &Disk) {
-        self.cluster.outer_disk = Some(disk.socket().to_owned());
+    pub fn use_disk(&self, disk: &Disk) {
+        self.cluster.launcher().use_outer_disk(disk.socket());
     }
 
     /// Starts the node for the first time, and runs the system's setup steps.
     pub fn boot(&self, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
-        self.set_bootstrap(true)?;
-        self.cluster.lifecycle().boot(&self.cluster, give_up)
+        self.cluster.supervisor().set_stage(Stage::New)?;
+        self.cluster.supervisor().boot(give_up).map(drop)
     }
 
     /// Starts the node without waiting. With `bootstrap` it gets the command of a first start.
     pub fn spawn(&self, bootstrap: bool) -> anyhow::Result<()> {
-        self.set_bootstrap(bootstrap)?;
-        *self.stdout.locked() = Some(self.cluster.spawn_node(NODE, false)?.1);
+        self.cluster.supervisor().set_stage(if bootstrap { Stage::New } else { Stage::SetUp })?;
+        *self.stdout.locked() = Some(self.cluster.supervisor().spawn(NODE, false)?.1);
         Ok(())
     }
 
     /// Returns whether a first start has a command of its own.
     pub fn has_bootstrap_command(&self) -> bool {
-        let commands = |bootstrap| self.cluster.lifecycle().processes(&self.cluster, NODE, bootstrap).ok();
+        let commands = |bootstrap| self.cluster.launcher().processes(NODE, bootstrap).ok();
         format!("{:?}", commands(true)) != format!("{:?}", commands(false))
     }
 
     /// Waits for the ready line of a node that prints one. Clients of other nodes have to retry.
     pub fn await_ready_line(&self) -> anyhow::Result<()> {
-        let lifecycle = self.cluster.lifecycle();
-        let Some(stdout) = self.stdout.locked().take().filter(|_| lifecycle.prints_ready_line()) else {
-            return Ok(());
-        };
-        let address = lifecycle.await_address(&self.cluster, NODE, &stdout)?;
-        self.cluster.lab.listening(NODE, address);
+        let Some(stdout) = self.stdout.locked().take() else { return Ok(()) };
+        if self.cluster.system().external().is_none() {
+            let address = self.cluster.supervisor().await_address(NODE, &stdout)?;
+            self.cluster.lab().listening(NODE, address);
+        }
         Ok(())
     }
 
     /// Runs the readiness probe once.
     pub fn check_ready(&self) -> anyhow::Result<()> {
-        self.cluster.lifecycle().probe_ready(NODE, &|| self.output())
+        self.cluster.supervisor().check_ready(NODE)
     }
 
     /// Returns what the node has printed.
     pub fn output(&self) -> String {
-        self.cluster.output(NODE)
+        self.cluster.processes().output(NODE)
     }
 
     /// Kills the node if it runs, and waits until it has released its files.
     pub fn kill(&self) -> anyhow::Result<()> {
-        let process = &self.cluster.slot(NODE)?.process;
+        let process = self.cluster.processes().get(NODE)?;
         let has_ended = process.end(Signal::SIGKILL, KILL_TIME_MAX).is_some();
         ensure!(has_ended || process.pids().is_empty(), "the server survived SIGKILL for {KILL_TIME_MAX:?}");
         Ok(())
-    }
-
-    fn set_bootstrap(&self, bootstrap: bool) -> std::io::Result<()> {
-        let marker = self.cluster.config.dir.join(MARKER);
-        match (bootstrap, marker.exists()) {
-            (true, true) => fs::remove_file(marker),
-            (false, false) => fs::write(marker, ""),
-            _ => Ok(()),
-        }
     }
 }
 

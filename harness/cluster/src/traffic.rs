@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use ordeal_base::node_id::NodeId;
-use ordeal_base::threads::Lock;
 use ordeal_lab::Link;
 use ordeal_lab::net::kernel::{node_at, sockets};
 
-use super::{Cluster, NodeState};
+use crate::NodeState;
 
 /// The connections that have been seen, each from the node that connects to the one that listens.
 #[derive(Debug, Clone, Default)]
@@ -19,7 +18,7 @@ pub struct Traffic(BTreeSet<Link>);
 
 /// The TCP sockets of one node.
 #[derive(Debug, Default, PartialEq)]
-struct Sockets {
+pub(crate) struct Sockets {
     listening: BTreeSet<u16>,
     /// The local port, the other node and its port.
     connected: Vec<(u16, NodeId, u16)>,
@@ -42,7 +41,7 @@ impl Traffic {
         self.0.iter().any(|link| nodes.contains(&link.to) && !nodes.contains(&link.from))
     }
 
-    fn add(&mut self, sockets: &BTreeMap<NodeId, Sockets>) {
+    pub(crate) fn add(&mut self, sockets: &BTreeMap<NodeId, Sockets>) {
         for (&node, own) in sockets {
             for &(port, peer, peer_port) in own.connected.iter().filter(|(_, peer, _)| *peer != node) {
                 if own.listening.contains(&port) {
@@ -55,29 +54,15 @@ impl Traffic {
     }
 }
 
-impl Cluster {
-    /// Adds the present connections to [`Cluster::traffic`]. Only a system with several roles needs to know them.
-    pub fn observe_traffic(&self) {
-        if self.roles.len() < 2 {
-            return;
-        }
-        let mut sockets = BTreeMap::new();
-        for (node, state) in self.states() {
-            if let NodeState::Up { pid } | NodeState::Paused { pid } = state {
-                // The node may have just exited, and the kernel may have no IPv6.
-                let read = |name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
-                sockets.insert(node, Sockets::parse(&(read("tcp") + &read("tcp6"))));
-            }
-        }
-        self.traffic.locked().add(&sockets);
-    }
-
-    pub fn traffic(&self) -> Traffic {
-        self.traffic.locked().clone()
-    }
-}
-
 impl Sockets {
+    /// Returns the sockets of a node, unless it is down.
+    pub(crate) fn of(state: &NodeState) -> Option<Sockets> {
+        let (NodeState::Up { pid } | NodeState::Paused { pid }) = state else { return None };
+        // The node may have just exited, and the kernel may have no IPv6.
+        let read = |name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
+        Some(Sockets::parse(&(read("tcp") + &read("tcp6"))))
+    }
+
     fn parse(table: &str) -> Sockets {
         let mut sockets = Sockets::default();
         for socket in sockets::parse(table) {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use ordeal_cluster::lifecycle::lifecycle_of;
 use ordeal_cluster::single::{NODE, SingleNode};
 use ordeal_lab as lab;
 use ordeal_lab::disk::Disk;
@@ -91,7 +90,7 @@ impl<'a> Node<'a> {
         journal: Option<JournalWriter>,
         ready_timeout: Option<Duration>,
     ) -> anyhow::Result<Life> {
-        let mut server = self.prepare(ready_timeout.unwrap_or(FIRST_START_TIME_MAX))?;
+        let server = self.prepare(ready_timeout.unwrap_or(FIRST_START_TIME_MAX))?;
         let image = self.without_lock_files(image);
         let disk = image.mount(&server.cluster.data_dir(NODE), ready_timeout.is_none())?;
         self.confinement.watch(&disk)?;
@@ -103,8 +102,11 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn without_lock_files(&self, mut image: Image) -> Image {
-        let lock_files = lifecycle_of(self.system()).lock_files(NODE);
-        lock_files.iter().for_each(|path| image.remove(Path::new(path)));
+        if let Some(system) = self.system().external() {
+            for path in system.version_of(NODE).lock_files(NODE) {
+                image.remove(Path::new(path));
+            }
+        }
         image
     }
 

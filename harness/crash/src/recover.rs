@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use ordeal_base::node_id::NodeId;
-use ordeal_cluster::lifecycle::lifecycle_of;
 use ordeal_cluster::single::SingleNode;
 use ordeal_lab::disk::image::Image;
 use ordeal_output::problem::{Problem, ProblemKind};
@@ -72,7 +71,8 @@ impl Node<'_> {
             origin,
             give_up,
         };
-        let mut outcome = if lifecycle_of(self.system()).has_setup() && !restart.is_booted {
+        let has_setup = self.system().external().is_some_and(|system| system.has_setup());
+        let mut outcome = if has_setup && !restart.is_booted {
             // What clients need may not exist yet.
             restart.history.cut(restart.time_ns, &history, origin)?;
             let probe = || match life.server.check_ready() {
@@ -112,7 +112,7 @@ impl Nodes for SingleNode {
     }
 
     fn crash(&self) -> Option<Problem> {
-        let (_, cause) = self.cluster.crashed().into_iter().next()?;
+        let (_, cause) = self.cluster.processes().crashed().into_iter().next()?;
         Some(Problem::new(ProblemKind::Crash, format!("The server stopped: {cause}.")))
     }
 }

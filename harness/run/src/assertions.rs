@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ordeal_base::latch::Latch;
 use ordeal_base::threads::Lock;
-use ordeal_cluster::lifecycle::lifecycle_of;
 use ordeal_cluster::observe::Hub;
 use ordeal_history::display::moment;
 use ordeal_output::problem::{Problem, ProblemKind};
@@ -24,9 +23,8 @@ impl Run<'_> {
         body: impl FnOnce(&OnceLock<Arc<Hub>>) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let (session, hub, is_over) = (&self.session, OnceLock::new(), Latch::new());
-        let collector =
-            lifecycle_of(&*session.system).collect_assertions(&session.dir.nodes(), session.origin)?;
-        let Some(collector) = collector else { return body(&hub) };
+        let Some(system) = session.system.external() else { return body(&hub) };
+        let collector = Arc::clone(system.collect_assertions(&session.dir.nodes(), session.origin)?);
         let collector = self.collector.get_or_init(|| collector);
         let result = std::thread::scope(|scope| {
             scope.spawn(|| {

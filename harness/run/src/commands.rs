@@ -79,7 +79,7 @@ impl CommandTransport {
         let (collector, since) = (self.system.collector()?, Instant::now());
         let (is_in_image, is_mentioned) =
             (self.template.commands.iter().any(|it| it.node.is_some()), self.system.mentions_setup());
-        let wait = cluster.waits.begin("a node to report that set-up is complete");
+        let wait = cluster.supervisor().waits().begin("a node to report that set-up is complete");
         while !collector.setup().is_complete && !give_up() {
             let (has_sdk, waited) = (collector.setup().has_sdk, since.elapsed());
             let limit = match (is_in_image, has_sdk) {
@@ -100,10 +100,10 @@ impl CommandTransport {
                     "a node to report that set-up is complete, for up to {limit:?} (`start_timeout`)"
                 ));
             }
-            cluster.check_started(&self.system)?;
+            cluster.supervisor().check_started(&self.system)?;
             std::thread::sleep(TICK);
         }
-        cluster.await_settled(&self.system, give_up)
+        cluster.supervisor().await_settled(&self.system, give_up)
     }
 
     fn start(
@@ -113,7 +113,7 @@ impl CommandTransport {
         session: Option<&Session<'_>>,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<CommandClients> {
-        let (state_of, (log, dir)) = (cluster.state_watcher(), cluster.side_log(WORKLOAD)?);
+        let (state_of, (log, dir)) = (cluster.processes().state_watcher(), cluster.side_log(WORKLOAD)?);
         let process_of = Box::new(move |node| match state_of(node) {
             NodeState::Up { pid } => Some((pid, false)),
             NodeState::Paused { pid } => Some((pid, true)),
@@ -124,12 +124,12 @@ impl CommandTransport {
         let is_interrupted = Box::new(move || interrupt.is_requested());
         let can_stop_faults = session.is_some_and(|session| has_episodes(&session.plan.entries));
         let system = Arc::clone(&self.system);
-        let waits = cluster.waits.clone();
+        let waits = cluster.supervisor().waits().clone();
         let surroundings =
             Surroundings { system, collector, process_of, is_interrupted, log, dir, can_stop_faults, waits };
         let clients = CommandClients::start(part, self.template.clone(), surroundings, give_up)?;
         // Like an installation, the data of a set-up reaches the disk long before the first power loss.
-        cluster.disks().for_each(ordeal_lab::disk::Disk::sync_all);
+        cluster.disks().sync_all();
         Ok(clients)
     }
 }
@@ -156,11 +156,11 @@ impl Transport for CommandTransport {
     /// No probe writes, so only the nodes' own readiness shows that they have recovered.
     fn await_service(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
         await_retransmissions(cluster, give_up)?;
-        let until = Instant::now() + READY_TIME + 2 * cluster.start_time;
-        let wait = cluster.waits.begin("the nodes to be ready again");
-        for node in cluster.expected_nodes() {
+        let until = Instant::now() + READY_TIME + 2 * cluster.supervisor().start_time();
+        let wait = cluster.supervisor().waits().begin("the nodes to be ready again");
+        for node in cluster.supervisor().expected_nodes() {
             wait.set(&format!("{} to be ready again", self.system.label(node)));
-            while !cluster.is_ready(node) && Instant::now() < until && !give_up() {
+            while cluster.supervisor().check_ready(node).is_err() && Instant::now() < until && !give_up() {
                 std::thread::sleep(TICK);
             }
         }
@@ -193,7 +193,7 @@ fn await_retransmissions(cluster: &Cluster, give_up: &dyn Fn() -> bool) -> anyho
     let mut backoff = longest_backoff(cluster.lab().as_ref())?;
     // A connection that backs off again has a peer that does not answer, which is the system's own doing.
     let until = Instant::now() + backoff;
-    let _wait = cluster.waits.begin("TCP to retransmit what the faults have dropped");
+    let _wait = cluster.supervisor().waits().begin("TCP to retransmit what the faults have dropped");
     while backoff > BACKOFF_MIN && Instant::now() < until && !give_up() {
         std::thread::sleep(BACKOFF_MIN);
         backoff = longest_backoff(cluster.lab().as_ref())?;
@@ -270,7 +270,7 @@ fn try_template(
         "without faults, the result is {}{output}",
         analysis.sentence
     );
-    if let Some((node, reason)) = cluster.crashed().into_iter().next() {
+    if let Some((node, reason)) = cluster.processes().crashed().into_iter().next() {
         bail!("without faults, {node} crashed: {reason}");
     }
     let mut notes = notes.into_inner();

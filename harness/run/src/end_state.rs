@@ -50,7 +50,7 @@ impl Run<'_> {
         }
         let faults = FaultTimes::of(&spans(&session.dir.read_events()?), session.origin);
         // A node on which the run has given up may still be running.
-        let nodes = [cluster.expected_nodes(), cluster.lost()].concat();
+        let nodes = [cluster.supervisor().expected_nodes(), cluster.supervisor().lost()].concat();
         for excess in self.lasting_leaders(cluster, &nodes, &faults) {
             session.warn(self.describe_leaders(excess));
         }
@@ -68,7 +68,7 @@ impl Run<'_> {
         // By then, each claim that is left has been repeated during this wait.
         let confirmed = Instant::now() + Duration::from_nanos(CLAIM_LIFETIME_NS);
         let deadline = confirmed.max(faults.healed + handover);
-        let _wait = cluster.waits.begin("an old leader to step down");
+        let _wait = cluster.supervisor().waits().begin("an old leader to step down");
         loop {
             self.poll_status(cluster);
             let excesses = self.monitor.leader_excesses(nodes, first_fault_ns, self.session.now_ns());
@@ -111,10 +111,10 @@ impl Run<'_> {
         let can_probe =
             self.session.system.capabilities().takes_probe_writes && !self.recovery.locked().is_down();
         let mut probed = Vec::new();
-        if can_probe && stopped.iter().any(|node| !cluster.lost().contains(node)) {
+        if can_probe && stopped.iter().any(|node| !cluster.supervisor().lost().contains(node)) {
             // A standby may have taken over after the clients' last write.
             probed = cluster.serving_nodes();
-            probed.retain(|node| cluster.expected_nodes().contains(node));
+            probed.retain(|node| cluster.supervisor().expected_nodes().contains(node));
             self.probe_writes(cluster, &probed, &mut writes, faults.first);
             stopped = writes.stopped(nodes, faults.first);
         }
@@ -156,7 +156,7 @@ impl Run<'_> {
         writes: &mut NodeWrites,
         first_fault: Option<Instant>,
     ) {
-        let _wait = cluster.waits.begin("each node to take a write again");
+        let _wait = cluster.supervisor().waits().begin("each node to take a write again");
         let mut clients = Vec::new();
         for &node in nodes {
             let setup = client_setup(cluster, self.spec.settings(), node);

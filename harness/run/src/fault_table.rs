@@ -25,7 +25,7 @@ impl Run<'_> {
             }
         }
         // 2. Each verified fault counts for the roles that it has hit.
-        let traffic = cluster.traffic();
+        let traffic = cluster.network().traffic();
         let permitted: Vec<KindSet> = cluster.roles().iter().map(NodeRole::kinds).collect();
         for VerifiedFault { number, kind, nodes, links } in self.session.events.verified.locked().iter() {
             let mut hit = nodes.clone();
@@ -76,11 +76,11 @@ pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: FaultKind) -> bo
     }
     match kind.family() {
         FaultKind::Partition | FaultKind::Packets if kind.is_base() => {
-            let traffic = cluster.traffic();
+            let traffic = cluster.network().traffic();
             !traffic.is_known() || traffic.connects(&role.nodes, cluster.nodes())
         }
         FaultKind::Power | FaultKind::Disk | FaultKind::Damage => {
-            let writers = cluster.hub.writers();
+            let writers = cluster.hub().writers();
             let writes = |role: &NodeRole| {
                 can_attack(kind, role) && role.nodes.iter().any(|node| writers.contains(node))
             };

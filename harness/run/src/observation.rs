@@ -8,7 +8,7 @@ use ordeal_cluster::Cluster;
 use ordeal_cluster::observe::memory::{Class, Memories, Memory};
 use ordeal_cluster::observe::{Hit, Kind, Pattern};
 use ordeal_lab::LabKind;
-use ordeal_lab::disk::{Disk, DiskModel};
+use ordeal_lab::disk::DiskModel;
 use ordeal_lab::net::kernel::connections::{ConnectionWatch, Transition};
 use ordeal_plan::FaultKind;
 use ordeal_results::artifacts::{Coverage, Event, EventCount};
@@ -27,22 +27,24 @@ impl Run<'_> {
         let name = self.session.system.name();
         let name = name.split(" (").next().unwrap_or_default();
         if let Some(path) = &self.spec.options.memory {
-            cluster.hub.remember(Memories::read(path)?.systems.remove(name).unwrap_or_default());
+            cluster.hub().remember(Memories::read(path)?.systems.remove(name).unwrap_or_default());
         }
         if let Some(model) = self.spec.options.disk_model {
-            cluster.disks().for_each(|disk| disk.set_model(model));
+            for disk in cluster.disks().all() {
+                disk.set_model(model);
+            }
         }
-        cluster.hub.forget_writers();
-        cluster.observe_traffic();
+        cluster.hub().forget_writers();
+        cluster.network().observe_traffic();
         let connections = self.watch_connections(cluster)?;
         let result = drive();
         drop(connections);
-        cluster.observe_traffic();
+        cluster.network().observe_traffic();
 
-        let own = cluster.hub.with_own(|own| own.clone());
+        let own = cluster.hub().with_own(|own| own.clone());
         let stored = self
             .cover(cluster, &own)
-            .and_then(|()| Ok(self.session.dir.write_observations(&cluster.hub.take_journal())?));
+            .and_then(|()| Ok(self.session.dir.write_observations(&cluster.hub().take_journal())?));
         let remembered = self.spec.options.memory.iter().try_for_each(|path| {
             Memories::update(path, |memories| memories.systems.entry(name.to_owned()).or_default().add(&own))
         });
@@ -53,7 +55,7 @@ impl Run<'_> {
         if self.choice.kind != LabKind::Kernel || cluster.nodes().len() < 2 || self.spec.entries.is_empty() {
             return Ok(None);
         }
-        let hub = Arc::clone(&cluster.hub);
+        let hub = Arc::clone(&cluster.hub());
         let report = move |Transition { node, port, is_open }| {
             hub.event(node, if is_open { Kind::Connect } else { Kind::Disconnect }, &port.to_string());
         };
@@ -80,21 +82,25 @@ impl Run<'_> {
             }
         }
         self.note_missed_faults(&events, &mut coverage);
-        for node in cluster.nodes().iter().filter(|&&node| cluster.has_outlasted_grace(node)) {
+        for node in cluster.nodes().iter().filter(|&&node| cluster.supervisor().has_outlasted_grace(node)) {
             self.session.screen.say(&format!(
                 "note: {node} did not exit within its grace period, and was killed; \
                  see `stop_signal` and `stop_grace_period`"
             ));
         }
-        let refused = BTreeSet::from_iter(cluster.disks().flat_map(Disk::unsupported));
-        let missed = cluster.disks().any(Disk::misses_syncs).then_some("sync and syncfs on this machine");
+        let refused = BTreeSet::from_iter(cluster.disks().all().flat_map(|disk| disk.unsupported()));
+        let missed = cluster
+            .disks()
+            .all()
+            .any(|disk| disk.misses_syncs())
+            .then_some("sync and syncfs on this machine");
         for call in refused.into_iter().chain(missed) {
             self.session.screen.say(&format!(
                 "note: the simulated disk does not support {call}; a failure may be due to that"
             ));
         }
         if events.iter().any(|event| matches!(event, Event::FaultBegan { kind: FaultKind::Power, .. })) {
-            coverage.disk_model = Some(if cluster.disks().any(Disk::has_lost_beyond_ext4) {
+            coverage.disk_model = Some(if cluster.disks().all().any(|disk| disk.has_lost_beyond_ext4()) {
                 DiskModel::Strict
             } else {
                 DiskModel::Ext4

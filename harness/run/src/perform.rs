@@ -56,12 +56,13 @@ impl Run<'_> {
         let mut remains = None;
         let result = self.with_assertions(|hub| {
             self.session.with_cluster((nodes, disks, self.spec.options.speed()), lab, |cluster| {
-                hub.get_or_init(|| Arc::clone(&cluster.hub));
+                hub.get_or_init(|| Arc::clone(&cluster.hub()));
                 let result = self.observed(cluster, || self.drive(cluster, stats));
                 remains = self.end_audit(cluster);
                 self.coverage.locked().snapshots_installed =
                     super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
-                self.coverage.locked().lost_nodes = cluster.lost().iter().map(ToString::to_string).collect();
+                self.coverage.locked().lost_nodes =
+                    cluster.supervisor().lost().iter().map(ToString::to_string).collect();
                 for violation in self.monitor.violations() {
                     self.session.report(Problem::new(ProblemKind::Invariant, violation));
                 }
@@ -112,7 +113,7 @@ impl Run<'_> {
 
     fn drive(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
         let is_interrupted = || self.session.interrupt.is_requested();
-        self.coverage.locked().roles_without_client_port = cluster.roles_without_client_port();
+        self.coverage.locked().roles_without_client_port = cluster.supervisor().roles_without_client_port();
         let mut result = self.recovery(cluster, None, &is_interrupted).take_baseline();
         if result.is_ok() && !is_interrupted() {
             let mut writes = NodeWrites::default();
@@ -134,13 +135,13 @@ impl Run<'_> {
         let probes = capabilities.takes_probe_writes;
         // A signal to the harness may have stopped the nodes too, and they will not return.
         let is_over = || {
-            (session.interrupt.is_requested() && (!probes || !cluster.crashed().is_empty()))
+            (session.interrupt.is_requested() && (!probes || !cluster.processes().crashed().is_empty()))
                 || session.check_clients().is_err()
                 || (!capabilities.recovers && session.has_problems())
         };
         // An operation or a command that the run waits for may need a node that has exited.
         let restart_exited = || {
-            if cluster.has_permitted_exit() {
+            if cluster.supervisor().has_permitted_exit() {
                 self.supervise(cluster, false);
             }
         };
@@ -150,7 +151,7 @@ impl Run<'_> {
         };
         // Created before the first operation, because it must see every write.
         let checker = self.online_checker();
-        let wait = cluster.waits.begin("the clients to start");
+        let wait = cluster.supervisor().waits().begin("the clients to start");
         let parts = self.parts(cluster)?;
         self.poll_status(cluster);
         let start = |part, is_aimed| {
@@ -164,7 +165,10 @@ impl Run<'_> {
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
         let node_writes = Arc::clone(&load.observers().node_writes);
-        let stopped = cluster.waits.during("the last operations to end", || load.stop(&supervise_until_over));
+        let stopped = cluster
+            .supervisor()
+            .waits()
+            .during("the last operations to end", || load.stop(&supervise_until_over));
         *writes = std::mem::take(&mut node_writes.locked());
         // Commands may still be running, and their checker asks for progress itself.
         let needs_progress = (probes || self.spec.options.is_aimed()) && !capabilities.runs_commands;
@@ -195,8 +199,10 @@ impl Run<'_> {
         }
         self.transport.await_service(cluster, &supervise_until_over)?;
         session.phase("final reads")?;
-        stats.keys_unread =
-            cluster.waits.during("the final reads", || stopped.finish(&supervise_until_over))?;
+        stats.keys_unread = cluster
+            .supervisor()
+            .waits()
+            .during("the final reads", || stopped.finish(&supervise_until_over))?;
         if !self.await_jobs(cluster, &is_over)? || is_over() {
             return Ok(());
         }
@@ -229,7 +235,7 @@ impl Run<'_> {
             }
             since.elapsed() >= UNRECOVERED_SILENCE_MAX
         };
-        cluster.waits.during("the final reads", || clients.finish(&|| give_up() || is_over()))
+        cluster.supervisor().waits().during("the final reads", || clients.finish(&|| give_up() || is_over()))
     }
 
     /// Starts the run's clock once the clients work, and injects the faults. Returns a change that is still to be undone.
@@ -281,8 +287,10 @@ impl Run<'_> {
             self.pause_for_recovery(cluster, is_over);
         }
         // A node that is no member need not catch up.
-        let is_whole =
-            cluster.waits.during("the last admin action", || self.restore_members(cluster, pending))?;
+        let is_whole = cluster
+            .supervisor()
+            .waits()
+            .during("the last admin action", || self.restore_members(cluster, pending))?;
         // Nor is anything known about a cluster that has broken an invariant, or that could not be healed.
         if is_whole && self.monitor.violations().is_empty() && !session.has_problem(Cause::SetUp) {
             check.require(true);
@@ -325,10 +333,12 @@ impl Run<'_> {
     /// Undoes every fault that is still active.
     pub(super) fn heal(&self, cluster: &Cluster) -> anyhow::Result<()> {
         self.session.phase("heal")?;
-        let _wait = cluster.waits.begin("the faults to be healed");
-        cluster.clear_disk_faults();
+        let _wait = cluster.supervisor().waits().begin("the faults to be healed");
+        cluster.disks().clear_faults();
         let (since, now_ns) = (Instant::now(), || self.session.now_ns());
-        for error in heal(cluster, &self.session.events, &now_ns, &|it| cluster.excuses(it, since))? {
+        for error in
+            heal(cluster, &self.session.events, &now_ns, &|it| cluster.supervisor().excuses(it, since))?
+        {
             self.session.report(Problem::of(error.cause, format!("could not be undone: {}", error.reason)));
         }
         Ok(())
@@ -336,7 +346,7 @@ impl Run<'_> {
 
     /// Fetches the status of each node and passes it to the invariant monitor.
     pub(super) fn poll_status(&self, cluster: &Cluster) -> BTreeMap<NodeId, NodeView> {
-        let views = cluster.views();
+        let views = cluster.membership().views();
         views.values().for_each(|view| self.monitor.observe(&self.session, view));
         views
     }
@@ -347,7 +357,7 @@ impl Run<'_> {
         loop {
             let views = self.poll_status(cluster);
             // A system need not report any status.
-            let is_done = views.is_empty() || have_converged(&views, &cluster.expected_nodes());
+            let is_done = views.is_empty() || have_converged(&views, &cluster.supervisor().expected_nodes());
             if is_done || since.elapsed() >= CONVERGENCE_TIME_MAX {
                 return;
             }

@@ -3,10 +3,11 @@
 use std::ops::RangeInclusive;
 
 use ordeal_base::threads::Lock;
-use ordeal_cluster::lifecycle::lifecycle_of;
 use ordeal_plan::{Entry, FaultKind, Variation};
 use ordeal_results::artifacts::{StateCount, spans};
 use ordeal_results::verdict::weak::ExpectedStates;
+use ordeal_system::System;
+use ordeal_system::external::states::RareState;
 use ordeal_system::external::states::is_marker;
 
 use super::Run;
@@ -34,7 +35,7 @@ impl Run<'_> {
     }
 
     fn count_logged_states(&self) -> anyhow::Result<()> {
-        let states = lifecycle_of(&*self.session.system).rare_states();
+        let states = rare_states(&*self.session.system);
         if states.is_empty() {
             return Ok(());
         }
@@ -73,7 +74,7 @@ impl Run<'_> {
             return ExpectedStates::default();
         }
         let system = &self.session.system;
-        let states = lifecycle_of(&**system).rare_states();
+        let states = rare_states(&**system);
         let (capabilities, settings) = (system.capabilities(), self.spec.settings());
         ExpectedStates {
             names: states.into_iter().filter(|state| state.is_expected).map(|state| state.name).collect(),
@@ -97,4 +98,10 @@ impl Run<'_> {
         }
         Ok(times)
     }
+}
+
+/// Returns the rare states that the nodes' logs can show.
+fn rare_states(system: &dyn System) -> Vec<RareState> {
+    // Loading the file has checked them.
+    system.external().and_then(|system| system.states().ok()).unwrap_or_default()
 }

@@ -75,7 +75,7 @@ pub(super) fn serve(dir: &Path, cluster: &Arc<SharedCluster>) -> anyhow::Result<
 fn execute(mut stream: &UnixStream, cluster: &Weak<SharedCluster>) -> anyhow::Result<u8> {
     let (streams, has_terminal) = receive_streams(stream)?;
     let (node, words): (NodeId, Vec<String>) = read_line(stream)?;
-    let guest = cluster.upgrade().context("the cluster has stopped")?.read().start_guest(
+    let guest = cluster.upgrade().context("the cluster has stopped")?.read().guests().start(
         node,
         &words,
         streams,

@@ -91,7 +91,7 @@ impl<'a> Membership<'a> {
                 self.reserved.retain(|other| *other != node);
                 cluster.add_node(node)?;
             }
-            if !matches!(cluster.state(node), NodeState::Up { .. }) {
+            if !matches!(cluster.processes().state(node), NodeState::Up { .. }) {
                 cluster.act(&Action::Start { node })?;
                 evidence.push(format!("{node} has started"));
             }
@@ -118,7 +118,7 @@ impl<'a> Membership<'a> {
 
     fn publish(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
         let mut local = access::find(self.dir)?;
-        local.endpoints = cluster.addresses().into_values().collect();
+        local.endpoints = cluster.network().addresses().into_values().collect();
         self.published = Some(local.publish(self.dir).context("write the endpoints")?);
         Ok(())
     }

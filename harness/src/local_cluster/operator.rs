@@ -102,8 +102,10 @@ impl Operator<'_> {
             Request::Nodes(words) => return Ok(Response::Nodes(self.faults.nodes(words)?)),
             Request::Ready(nodes) => return self.readiness(nodes),
             Request::StartProblem => {
-                let problem =
-                    cluster.start_problem().map(|problem| Response::Refused(self.for_caller(problem)));
+                let problem = cluster
+                    .supervisor()
+                    .start_problem()
+                    .map(|problem| Response::Refused(self.for_caller(problem)));
                 return Ok(problem.unwrap_or(Response::Done(String::new())));
             }
             Request::CanResize if self.faults.can_be_forgotten() => return Ok(Response::Done(String::new())),
@@ -123,7 +125,7 @@ impl Operator<'_> {
         self.save_schedule();
         changed?;
         let mut started = cluster.nodes().to_vec();
-        started.retain(|&node| cluster.born_since(node, before_ns).is_some());
+        started.retain(|&node| cluster.supervisor().born_since(node, before_ns).is_some());
         Ok(Response::Changed { evidence: self.evidence(), started })
     }
 
@@ -165,8 +167,8 @@ impl Operator<'_> {
     fn readiness(&self, nodes: &[NodeId]) -> anyhow::Result<Response> {
         let cluster = self.running.cluster;
         for &node in nodes {
-            let reason = match cluster.state(node) {
-                NodeState::Up { .. } => cluster.unready_reason(node),
+            let reason = match cluster.processes().state(node) {
+                NodeState::Up { .. } => cluster.supervisor().unready_reason(node),
                 NodeState::Crashed { how, .. } => {
                     bail!(
                         "{node} has exited: {how}\nhint: see: ordeal cluster logs {node}{}",
@@ -178,11 +180,15 @@ impl Operator<'_> {
             };
             if let Some(reason) = reason {
                 let has_faults = !self.faults.descriptions().is_empty()
-                    || cluster.states().values().any(|state| !matches!(state, NodeState::Up { .. }));
+                    || cluster
+                        .processes()
+                        .states()
+                        .values()
+                        .any(|state| !matches!(state, NodeState::Up { .. }));
                 let reason = self.for_caller(&format!("{node} is not ready: {reason}"));
                 return Ok(Response::NotReady {
                     reason,
-                    timeout_ms: millis(cluster.ready_timeout(has_faults)),
+                    timeout_ms: millis(cluster.supervisor().ready_timeout(has_faults)),
                 });
             }
         }
@@ -191,13 +197,13 @@ impl Operator<'_> {
 
     fn status(&self) -> Vec<NodeStatus> {
         let Running { cluster, dir, .. } = self.running;
-        let (views, roles) = (cluster.views(), cluster.system().capabilities().roles);
+        let (views, roles) = (cluster.membership().views(), cluster.system().capabilities().roles);
         let published = ports::read(dir);
         let line = |(node, address): (NodeId, String)| {
             let leads = |view: &ordeal_system::NodeView| {
                 view.groups.iter().filter(|group| group.leads).map(|group| group.group).collect()
             };
-            let (state, pid) = match cluster.state(node) {
+            let (state, pid) = match cluster.processes().state(node) {
                 NodeState::Down => ("down".to_owned(), None),
                 NodeState::Up { pid }
                     if !views.contains_key(&node) && quarantine::is_quarantined(cluster, node) =>
@@ -224,7 +230,7 @@ impl Operator<'_> {
                 published: BTreeMap::from_iter(ports.map(|it| (it.port, it.address.clone()))),
             }
         };
-        cluster.addresses().into_iter().map(line).collect()
+        cluster.network().addresses().into_iter().map(line).collect()
     }
 
     fn save_schedule(&self) {
@@ -241,7 +247,7 @@ impl Operator<'_> {
     fn for_caller(&self, text: &str) -> String {
         let (cluster, mut text) = (self.running.cluster, without_pids(text));
         for (node, address) in cluster.lab().members() {
-            if let Some(inner) = cluster.address(node) {
+            if let Some(inner) = cluster.network().address(node) {
                 text = text.replace(&format!("listens on {inner}"), &format!("listens on {address}"));
             }
         }

@@ -21,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Asks a running node.
 pub(super) fn is_quarantined(cluster: &Cluster, node: NodeId) -> bool {
-    let address = cluster.address(node).filter(|_| cluster.system().capabilities().quarantines_copies);
+    let address =
+        cluster.network().address(node).filter(|_| cluster.system().capabilities().quarantines_copies);
     address.is_some_and(|address| {
         ordeal_client::welcome(&address.to_string(), ANSWER_TIMEOUT)
             .is_err_and(|error| error.is_quarantined())

@@ -163,7 +163,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let run_options = current.options(args.node_bin.as_deref(), external.is_none());
     let mut schedule = ScheduleFile::new(&args.dir, run_options, external.as_ref())?;
     let has_run = match external {
-        Some(_) => Cluster::is_set_up(&args.dir),
+        Some(_) => ordeal_cluster::is_set_up(&args.dir),
         None => manifest.node_ids().iter().any(|node| args.dir.join(node.to_string()).exists()),
     };
     let store = OrdealSystem::new(options(args.node_bin, &current)?);
@@ -179,12 +179,11 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         dir: args.dir.clone(),
         ready_timeout: READY_TIMEOUT,
         disks,
-        clocks: Cluster::can_replace_clocks(),
+        clocks: ordeal_lab::clocks::follows_exec(),
     };
     let origin = Instant::now();
     let now_ns = move || nanos(origin.elapsed());
-    let mut cluster = Cluster::start_local(config, lab, system, Arc::new(now_ns), has_run, &manifest.added)?;
-    cluster.allow_untolerated_faults();
+    let cluster = Cluster::start_local(config, lab, system, Arc::new(now_ns), has_run, &manifest.added)?;
     if has_run {
         await_nodes(&cluster, origin + PORT_TIMEOUT, &args.dir);
     }
@@ -200,7 +199,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     stop_on_signals(shutdown.clone())?;
     exec::serve(&args.dir, &cluster)?;
     quarantine::warn_at_start(&cluster.read(), &args.dir);
-    if let Some(problem) = cluster.read().start_problem().filter(|_| !args.detach) {
+    if let Some(problem) = cluster.read().supervisor().start_problem().filter(|_| !args.detach) {
         say(&format!("warning: the cluster does not serve: {problem}\n{}", detach::repair_hint(&args.dir)));
     }
     access::announce(&args.dir, &access::find(&args.dir)?)?;
@@ -227,7 +226,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let cluster = cluster.read();
     cluster.stop();
     if manifest.simulated_disk {
-        cluster.close_disks()?;
+        cluster.disks().close()?;
         unsaved::end(&args.dir)?;
     }
     ended?;
@@ -240,7 +239,7 @@ fn await_nodes(cluster: &Cluster, deadline: Instant, dir: &Path) {
     let names = NodeNames::of(&cluster.system().capabilities());
     for &node in cluster.nodes() {
         let problem = loop {
-            match (cluster.unready_reason(node), cluster.state(node)) {
+            match (cluster.supervisor().unready_reason(node), cluster.processes().state(node)) {
                 (_, NodeState::Crashed { how, .. }) => break Some(format!("did not start: {how}")),
                 (_, NodeState::Down) => break Some("did not start".to_owned()),
                 (None, _) => break None,
@@ -307,7 +306,7 @@ fn save_system(system: &ExternalSystem, args: &UpArgs, nodes: &[NodeId]) -> anyh
     if args.system.is_some() && path.exists() {
         let stored = ExternalSystem::load(&path.to_string_lossy(), &[])?;
         for warning in
-            system.take_over(&stored, &args.set, &args.dir, nodes, Cluster::is_set_up(&args.dir))?
+            system.take_over(&stored, &args.set, &args.dir, nodes, ordeal_cluster::is_set_up(&args.dir))?
         {
             say(&format!("warning: {warning}"));
         }
@@ -347,7 +346,7 @@ fn watch_crashes(cluster: &Arc<SharedCluster>, dir_flag: String) {
     let watch = move || {
         let mut reported = BTreeMap::new();
         while let Some(cluster) = cluster.upgrade() {
-            for (node, reason) in unreported(cluster.read().crashed(), &mut reported) {
+            for (node, reason) in unreported(cluster.read().processes().crashed(), &mut reported) {
                 let node = names.label(node);
                 say(&format!(
                     "{node} exited unexpectedly: {reason}\nhint: ordeal cluster start {node}{dir_flag}"

@@ -91,7 +91,7 @@ fn start_cluster(
         passed("leader", &find_leaders(&cluster)?);
     }
     for (gauge, table) in system.gauges() {
-        let value = cluster.gauge(NodeId(1), gauge).with_context(|| {
+        let value = cluster.membership().gauge(NodeId(1), gauge).with_context(|| {
             format!("the [{table}] probe of n1 gives no number\nhint: the first group of its pattern must capture one")
         })?;
         passed(table, &value.to_string());
@@ -111,7 +111,7 @@ fn check_cluster(
         members: cluster.members(),
         dial: cluster.members(),
         read_level: ReadLevel::Linearizable,
-        prefer: cluster.leader(1).unwrap_or(NodeId(1)),
+        prefer: cluster.membership().leader(1).unwrap_or(NodeId(1)),
         seed: 0,
         deadline: TIMEOUT,
     };
@@ -165,15 +165,16 @@ fn check_cluster(
         let answer = answer.map_err(|error| anyhow::anyhow!("[actions.{name}]: {error:#}\nhint: {hint}"))?;
         passed("action", &format!("{name}: {answer}"));
     }
-    let followers =
-        Vec::from_iter(cluster.members().into_keys().filter(|&node| Some(node) != cluster.leader(1)));
+    let followers = Vec::from_iter(
+        cluster.members().into_keys().filter(|&node| Some(node) != cluster.membership().leader(1)),
+    );
     if let Some(&to) = followers.first().filter(|_| summary.faults.iter().any(|kind| kind == "transfer")) {
         let (admin, contact) =
             (system.admin().context("[admin]")?, Contact { members: cluster.members(), deadline: TIMEOUT });
         admin.transfer(&contact, 1, to).map_err(|error| anyhow::anyhow!("[admin] `transfer`: {error}"))?;
         passed("transfer", &format!("{to} leads"));
     }
-    if let Some((node, reason)) = cluster.crashed().first() {
+    if let Some((node, reason)) = cluster.processes().crashed().first() {
         bail!("{node} crashed: {reason}\nhint: see {}", cluster.log_file(*node).display());
     }
     Ok(())
@@ -217,7 +218,7 @@ fn write_to_each_node(system: &dyn System, setup: &ClientSetup) -> anyhow::Resul
 fn find_leaders(cluster: &Cluster) -> anyhow::Result<String> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let views = cluster.views();
+        let views = cluster.membership().views();
         let leaders = views.values().filter(|view| view.data().any(|group| group.leads));
         let names = Vec::from_iter(leaders.map(|view| view.node.to_string()));
         let roles = cluster.system().capabilities().roles;

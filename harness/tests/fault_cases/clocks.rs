@@ -24,7 +24,7 @@ const LATE_MS: i64 = 1_500;
 
 /// Returns a node's wall-clock offset from ours and its uptime, both in milliseconds.
 fn node_clocks(cluster: &Cluster, node: NodeId) -> (i64, i64) {
-    let address = cluster.address(node).expect("a node has an address").to_string();
+    let address = cluster.network().address(node).expect("a node has an address").to_string();
     let answer = send(&address, "time").expect("the node replies");
     let (time, uptime) = answer.split_once(' ').expect("two numbers");
     let host_time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("the time is after 1970");
@@ -88,7 +88,7 @@ pub fn each_fault(kind: LabKind) {
     act(&Action::Start { node: faulty });
     assert!(is_near(node_clocks(&cluster, faulty).0, 0), "{:?}", node_clocks(&cluster, faulty));
     assert!(node_clocks(&cluster, faulty).1 < 60_000, "{:?}", node_clocks(&cluster, faulty));
-    assert_eq!(cluster.crashed(), [], "no clock went backwards");
+    assert_eq!(cluster.processes().crashed(), [], "no clock went backwards");
 }
 
 /// Clock faults work in a process whose vDSO exports only five-byte jumps, as on some Ubuntu kernels.

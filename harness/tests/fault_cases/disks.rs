@@ -24,7 +24,7 @@ fn three_nodes() -> (Cluster, tempfile::TempDir) {
 }
 
 fn request(cluster: &Cluster, node: NodeId, line: &str) -> Option<String> {
-    send(&cluster.address(node).expect("it has an address").to_string(), line)
+    send(&cluster.network().address(node).expect("it has an address").to_string(), line)
 }
 
 fn has_word(cluster: &Cluster, node: NodeId, word: &str) -> bool {
@@ -40,7 +40,7 @@ pub fn power() {
         assert_eq!(request(&cluster, node, "sync durable").as_deref(), Some("kept"));
         assert_eq!(request(&cluster, node, "keep fleeting").as_deref(), Some("kept"));
     }
-    assert!(cluster.syncs(NodeId(1)).is_some_and(|count| count >= 2), "its syncs are counted");
+    assert!(cluster.disks().syncs(NodeId(1)).is_some_and(|count| count >= 2), "its syncs are counted");
     act(Action::Kill { node: NodeId(1) });
     act(Action::Start { node: NodeId(1) });
     assert!(has_word(&cluster, NodeId(1), "fleeting"), "the page cache survives a kill");
@@ -55,7 +55,7 @@ pub fn power() {
         assert!(!has_word(&cluster, node, "fleeting"), "{node} kept unsynced data");
     }
     cluster.stop();
-    cluster.close_disks().expect("the disks are saved");
+    cluster.disks().close().expect("the disks are saved");
     assert_eq!(std::fs::read(dir.path().join("n3/data/durable")).expect("a plain file"), b"durable");
 }
 
@@ -88,7 +88,7 @@ pub fn faults() {
         .proof;
     busy.join().expect("the thread ends when the node exits");
     assert!(proof.ends_with("the node exited (exit code 5)"), "{proof}");
-    assert_eq!((cluster.state(node), cluster.crashed()), (NodeState::Down, vec![]));
+    assert_eq!((cluster.processes().state(node), cluster.processes().crashed()), (NodeState::Down, vec![]));
     cluster.act(&Action::ClearDiskFault { node }).expect("it is started again");
     assert_eq!(request(&cluster, node, "sync well").as_deref(), Some("kept"));
 }
@@ -116,15 +116,17 @@ pub fn late() {
     };
     fail_a_sync();
     assert_eq!(request(&cluster, node, "crash 5"), None);
-    wait_until("it has ended", || cluster.state(node) == NodeState::Down);
-    assert!(!cluster.is_up(), "a query does not restart the node");
-    cluster.start_late().expect("it is started again");
-    assert!(cluster.is_up(), "{:?}", cluster.states());
-    assert_eq!(cluster.crashed(), []);
+    wait_until("it has ended", || cluster.processes().state(node) == NodeState::Down);
+    assert!(!cluster.processes().is_up(), "a query does not restart the node");
+    cluster.supervisor().start_late().expect("it is started again");
+    assert!(cluster.processes().is_up(), "{:?}", cluster.processes().states());
+    assert_eq!(cluster.processes().crashed(), []);
     fail_a_sync();
     assert_eq!(request(&cluster, node, "panic"), None);
-    wait_until("the crash is noticed", || matches!(cluster.state(node), NodeState::Crashed { .. }));
-    assert_eq!(cluster.crashed(), [(node, "signal 6 (SIGABRT)".to_owned())]);
+    wait_until("the crash is noticed", || {
+        matches!(cluster.processes().state(node), NodeState::Crashed { .. })
+    });
+    assert_eq!(cluster.processes().crashed(), [(node, "signal 6 (SIGABRT)".to_owned())]);
 }
 
 /// A held sync completes when it is released, including before a fault that could not be verified otherwise.
@@ -136,27 +138,27 @@ pub fn held() {
         let cluster = Arc::clone(&cluster);
         std::thread::spawn(move || request(&cluster, node, &format!("sync {word}")))
     };
-    cluster.hold_sync(node, Some(1));
+    cluster.disks().hold_sync(node, Some(1));
     let late = sync("late");
-    wait_until("the sync waits", || cluster.holds_sync(node));
+    wait_until("the sync waits", || cluster.disks().holds_sync(node));
     assert!(!late.is_finished());
-    cluster.hold_sync(node, None);
+    cluster.disks().hold_sync(node, None);
     assert_eq!(late.join().expect("the sync is released").as_deref(), Some("kept"));
     let slow = Action::DiskFault { node, fault: DiskFault::Slow { ms: 5 } };
     for (word, fault, undo) in [
         ("paused", Action::Pause { node }, Action::Resume { node }),
         ("slow", slow, Action::ClearDiskFault { node }),
     ] {
-        cluster.hold_sync(node, Some(1));
+        cluster.disks().hold_sync(node, Some(1));
         let waits = sync(word);
-        wait_until("the sync waits", || cluster.holds_sync(node));
+        wait_until("the sync waits", || cluster.disks().holds_sync(node));
         cluster.act(&fault).expect("the fault is verified");
         cluster.act(&undo).expect("the fault is undone");
         assert_eq!(waits.join().expect("the sync is released").as_deref(), Some("kept"), "{word}");
     }
-    cluster.hold_sync(node, Some(1));
+    cluster.disks().hold_sync(node, Some(1));
     let never = sync("never");
-    wait_until("the sync waits", || cluster.holds_sync(node));
+    wait_until("the sync waits", || cluster.disks().holds_sync(node));
     let nodes = BTreeSet::from([node]);
     cluster.act(&Action::LosePower { nodes: nodes.clone(), loss: Loss::ALL }).expect("it can be killed");
     assert_eq!(never.join().expect("its connection ends"), None);

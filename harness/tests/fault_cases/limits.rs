@@ -16,10 +16,12 @@ use crate::test_node::send;
 pub fn cpu(kind: LabKind) {
     let (cluster, _dir) = cluster(kind, 1);
     let node = NodeId(1);
-    let address = cluster.address(node).unwrap().to_string();
+    let address = cluster.network().address(node).unwrap().to_string();
     let act = |action: &Action| cluster.act(action).unwrap_or_else(|error| panic!("{error}")).proof;
     let is_stopped = || {
-        let NodeState::Up { pid } = cluster.state(node) else { panic!("{:?}", cluster.state(node)) };
+        let NodeState::Up { pid } = cluster.processes().state(node) else {
+            panic!("{:?}", cluster.processes().state(node))
+        };
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
         stat.rsplit_once(") ").expect("a state follows its name").1.starts_with('T')
     };
@@ -51,19 +53,21 @@ pub fn cpu(kind: LabKind) {
     );
     act(&throttle);
     cluster.stop();
-    assert_eq!(cluster.crashed(), []);
+    assert_eq!(cluster.processes().crashed(), []);
 }
 
 /// A node can open only the allowed number of additional descriptors until the limit is lifted.
 pub fn files() {
     let (cluster, _dir) = cluster(LabKind::Proxy, 1);
     let node = NodeId(1);
-    let NodeState::Up { pid } = cluster.state(node) else { panic!("{:?}", cluster.state(node)) };
+    let NodeState::Up { pid } = cluster.processes().state(node) else {
+        panic!("{:?}", cluster.processes().state(node))
+    };
     let open = || std::fs::read_dir(format!("/proc/{pid}/fd")).expect("it runs").count();
     let at_first = open();
     let proof = cluster.act(&Action::Limit { node, limit: ResourceLimit::Files { more: 6 } }).unwrap().proof;
     assert!(proof.contains("descriptors open, and gets none from"), "{proof}");
-    let address = cluster.address(node).unwrap();
+    let address = cluster.network().address(node).unwrap();
     let connections: Vec<TcpStream> = (0..20).filter_map(|_| TcpStream::connect(address).ok()).collect();
     wait_until("the node reaches its limit", || open() == at_first + 6);
     assert!(connections.len() > 6, "the others wait");
@@ -76,7 +80,9 @@ pub fn files() {
 pub fn memory() {
     let (cluster, _dir) = cluster(LabKind::Proxy, 1);
     let node = NodeId(1);
-    let NodeState::Up { pid } = cluster.state(node) else { panic!("{:?}", cluster.state(node)) };
+    let NodeState::Up { pid } = cluster.processes().state(node) else {
+        panic!("{:?}", cluster.processes().state(node))
+    };
     let limit = || {
         let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).expect("it runs");
         let line = limits.lines().find(|line| line.starts_with("Max address space")).expect("a limit");
@@ -96,9 +102,11 @@ pub fn memory() {
     kill(Pid::from_raw(pid), Signal::SIGABRT).unwrap();
     cluster.act(&Action::ClearLimit { node }).unwrap();
     kill(Pid::from_raw(pid), Signal::SIGCONT).unwrap();
-    wait_until("it has ended", || !matches!(cluster.state(node), NodeState::Paused { .. }));
-    assert_eq!(cluster.crashed(), []);
-    cluster.start_late().expect("it is started again");
-    assert_eq!(send(&cluster.address(node).unwrap().to_string(), "panic"), None);
-    wait_until("the crash is noticed", || matches!(cluster.state(node), NodeState::Crashed { .. }));
+    wait_until("it has ended", || !matches!(cluster.processes().state(node), NodeState::Paused { .. }));
+    assert_eq!(cluster.processes().crashed(), []);
+    cluster.supervisor().start_late().expect("it is started again");
+    assert_eq!(send(&cluster.network().address(node).unwrap().to_string(), "panic"), None);
+    wait_until("the crash is noticed", || {
+        matches!(cluster.processes().state(node), NodeState::Crashed { .. })
+    });
 }

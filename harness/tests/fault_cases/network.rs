@@ -17,7 +17,8 @@ fn reachable(cluster: &Cluster) -> BTreeSet<Link> {
     let links = all_links(cluster.nodes());
     std::thread::scope(|scope| {
         let dial = |link: Link| {
-            let address = cluster.address(link.from).expect("every node has an address").to_string();
+            let address =
+                cluster.network().address(link.from).expect("every node has an address").to_string();
             (link, scope.spawn(move || send(&address, &format!("dial {}", link.to))))
         };
         let threads: Vec<_> = links.into_iter().map(dial).collect();

@@ -28,7 +28,7 @@ fn impair(links: &BTreeSet<Link>, text: &str) -> Action {
 
 /// Returns how long one node takes to connect to another and get a reply.
 fn dial_time(cluster: &Cluster, from: u32, to: u32) -> Option<Duration> {
-    let address = cluster.address(NodeId(from)).expect("it has an address").to_string();
+    let address = cluster.network().address(NodeId(from)).expect("it has an address").to_string();
     let start = Instant::now();
     (send(&address, &format!("dial n{to}")).as_deref() == Some("heard")).then(|| start.elapsed())
 }

@@ -26,15 +26,17 @@ fn refuses(cluster: &Cluster, action: &Action, reason: &str) {
 pub fn lifecycle(kind: LabKind) {
     let (cluster, dir) = cluster(kind, 3);
     let node = NodeId(2);
-    let address = cluster.address(node).unwrap().to_string();
+    let address = cluster.network().address(node).unwrap().to_string();
     assert_eq!(send(&address, "who").as_deref(), Some("n2"));
-    assert_eq!(cluster.views().len(), 3);
-    assert_eq!(cluster.leader(0), Some(NodeId(3)));
+    assert_eq!(cluster.membership().views().len(), 3);
+    assert_eq!(cluster.membership().leader(0), Some(NodeId(3)));
 
-    let NodeState::Up { pid } = cluster.state(node) else { panic!("{:?}", cluster.state(node)) };
+    let NodeState::Up { pid } = cluster.processes().state(node) else {
+        panic!("{:?}", cluster.processes().state(node))
+    };
     let evidence = act(&cluster, &Action::Pause { node });
     assert!(evidence.proof.contains("threads are in state T"), "{}", evidence.proof);
-    assert_eq!(cluster.state(node), NodeState::Paused { pid });
+    assert_eq!(cluster.processes().state(node), NodeState::Paused { pid });
     assert_eq!(send(&address, "who"), None, "a paused node does not answer");
     refuses(&cluster, &Action::Pause { node }, "is paused");
     act(&cluster, &Action::Resume { node });
@@ -46,13 +48,13 @@ pub fn lifecycle(kind: LabKind) {
     act(&cluster, &Action::Pause { node });
     let evidence = act(&cluster, &Action::Kill { node });
     assert_eq!(evidence.proof, format!("pid {pid} is gone (signal 9)"));
-    assert_eq!(cluster.state(node), NodeState::Down);
+    assert_eq!(cluster.processes().state(node), NodeState::Down);
     assert_eq!(send(&address, "who"), None);
     refuses(&cluster, &Action::Kill { node }, "it is down");
     refuses(&cluster, &Action::Kill { node: NodeId(9) }, "n9 is not in this cluster");
     act(&cluster, &Action::Start { node });
     assert_eq!(send(&address, "who").as_deref(), Some("n2"), "the address stays the same");
-    assert_eq!(cluster.crashed(), [], "a requested kill is not a crash");
+    assert_eq!(cluster.processes().crashed(), [], "a requested kill is not a crash");
 
     let read_log = || std::fs::read_to_string(dir.path().join("n2/log")).unwrap();
     // A node's stderr is copied asynchronously.
@@ -62,7 +64,11 @@ pub fn lifecycle(kind: LabKind) {
     assert!(log.contains("n2 has ended: signal 9 (SIGKILL)"), "{log}");
     act(&cluster, &Action::Pause { node });
     cluster.stop();
-    assert!(cluster.states().into_values().all(|state| state == NodeState::Down), "{:?}", cluster.states());
+    assert!(
+        cluster.processes().states().into_values().all(|state| state == NodeState::Down),
+        "{:?}",
+        cluster.processes().states()
+    );
     refuses(&cluster, &Action::Start { node }, "shut down");
 }
 
@@ -70,18 +76,20 @@ pub fn lifecycle(kind: LabKind) {
 pub fn crash(kind: LabKind) {
     let (cluster, _dir) = cluster(kind, 2);
     let node = NodeId(1);
-    let address = cluster.address(node).unwrap().to_string();
+    let address = cluster.network().address(node).unwrap().to_string();
     assert_eq!(send(&address, "crash 7"), None);
-    wait_until("the crash is noticed", || matches!(cluster.state(node), NodeState::Crashed { .. }));
-    let NodeState::Crashed { how, stderr_tail } = cluster.state(node) else { unreachable!() };
+    wait_until("the crash is noticed", || {
+        matches!(cluster.processes().state(node), NodeState::Crashed { .. })
+    });
+    let NodeState::Crashed { how, stderr_tail } = cluster.processes().state(node) else { unreachable!() };
     assert_eq!(how, "exit code 7");
     assert_eq!(stderr_tail.last().map(String::as_str), Some("n1: exiting on request"));
-    assert_eq!(cluster.crashed(), [(node, "exit code 7".to_owned())]);
+    assert_eq!(cluster.processes().crashed(), [(node, "exit code 7".to_owned())]);
     refuses(&cluster, &Action::Kill { node }, "it has crashed before: exit code 7");
     refuses(&cluster, &Action::Pause { node }, "it has crashed: exit code 7");
     act(&cluster, &Action::Start { node });
-    assert_eq!(cluster.crashed().len(), 1, "a crash is not forgotten when the node starts again");
-    cluster.shutdown();
+    assert_eq!(cluster.processes().crashed().len(), 1, "a crash is not forgotten when the node starts again");
+    cluster.stop();
 }
 
 /// Nodes that refuse to start, panic or hang on a corrupt log. Each then continues with its files restored.
@@ -94,7 +102,7 @@ pub fn damaged() {
         act(&cluster, &Action::Damage { node, corruption: Corruption::Torn, seed: 1 });
         let proof = act(&cluster, &Action::StartDamaged { node }).proof;
         assert!(proof.ends_with("with its files restored"), "{proof}");
-        cluster.crashed().into_iter().map(|(_, how)| how).collect::<Vec<_>>()
+        cluster.processes().crashed().into_iter().map(|(_, how)| how).collect::<Vec<_>>()
     };
     assert_eq!(crashes_after("refuse"), Vec::<String>::new());
     assert_eq!(crashes_after("panic"), ["signal 6 (SIGABRT)"]);

@@ -1,4 +1,4 @@
-//! Supervises the processes of one node and records whether their exit was expected or a crash.
+//! Watches the processes of one node and records whether their exit was expected or a crash.
 //!
 //! A node lives and dies as a unit: when one of the processes that the harness started exits, the rest are
 //! killed. Only a fault can take one away and bring it back (`single`).
@@ -10,7 +10,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -52,7 +52,7 @@ const ATTRIBUTION_STARTS: u32 = 4;
 /// How long any node may take for an exit that it began just before a fault ended.
 const EXIT_LAG_MAX: Duration = Duration::from_secs(2);
 
-/// The supervisor of a node.
+/// The processes of a node, through all of its starts.
 pub(super) struct Process {
     node: NodeId,
     system: Arc<dyn System>,
@@ -62,8 +62,10 @@ pub(super) struct Process {
     log: Mutex<NodeLog>,
     life: Mutex<Life>,
     changed: Condvar,
+    /// Serializes actions on the node.
+    action_lock: Mutex<()>,
     /// Present once its threads are stalled.
-    pub(super) tracer: OnceLock<Arc<Tracer>>,
+    tracer: OnceLock<Arc<Tracer>>,
 }
 
 struct Life {
@@ -175,8 +177,31 @@ impl Process {
             log: Mutex::new(log),
             life,
             changed: Condvar::new(),
+            action_lock: Mutex::default(),
             tracer: OnceLock::new(),
         })
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// Keeps other actions away from the node.
+    pub(super) fn lock_actions(&self) -> MutexGuard<'_, ()> {
+        self.action_lock.locked()
+    }
+
+    pub(super) fn try_lock_actions(&self) -> Option<MutexGuard<'_, ()>> {
+        match self.action_lock.try_lock() {
+            Ok(guard) => Some(guard),
+            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
+            Err(TryLockError::WouldBlock) => None,
+        }
+    }
+
+    /// Returns the tracer that stalls its threads. The first call takes it from `choose`.
+    pub(super) fn tracer(&self, choose: impl FnOnce() -> Arc<Tracer>) -> Arc<Tracer> {
+        Arc::clone(self.tracer.get_or_init(choose))
     }
 
     pub(super) fn crashes(&self) -> Vec<Crash> {
@@ -352,6 +377,12 @@ impl Process {
 
     pub(super) fn wait_for_end(&self, timeout: Duration) -> Option<ExitStatus> {
         self.ended(self.life.locked(), timeout)
+    }
+
+    /// Waits for this long, and fails if a node that is starting has exited by then.
+    pub(super) fn check_alive(&self, time: Duration) -> anyhow::Result<()> {
+        let Some(status) = self.wait_for_end(time) else { return Ok(()) };
+        bail!("it exited during start-up: {}{}", describe(status), self.log_tail())
     }
 
     /// Returns all processes of the node.

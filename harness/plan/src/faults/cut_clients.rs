@@ -30,13 +30,15 @@ impl Injectable for Cut {
     }
 
     fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
-        site.cluster()?.cut_clients(&site.nodes().iter().copied().collect(), self.keeps_requests)?;
+        site.cluster()?
+            .network()
+            .cut_clients(&site.nodes().iter().copied().collect(), self.keeps_requests)?;
         Ok(Injected::Verified("connections time out there, and nowhere else".to_owned()))
     }
 
     fn heal(&self, site: &Site<'_>) -> anyhow::Result<String> {
         let cluster = site.cluster()?;
-        cluster.cut_clients(&BTreeSet::new(), false)?;
+        cluster.network().cut_clients(&BTreeSet::new(), false)?;
         Ok(match cluster.lab().heal_evidence() {
             Some(evidence) => format!("every node answers; {evidence}"),
             None => "every node answers".to_owned(),

@@ -72,13 +72,13 @@ impl Injectable for Halt {
     fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
         let cluster = site.cluster()?;
         for &node in site.nodes() {
-            if let Err(reason) = self.check_count(node, cluster.process_count(node)) {
+            if let Err(reason) = self.check_count(node, cluster.processes().process_count(node)) {
                 return Ok(Injected::Skipped(reason));
             }
         }
         let mut proofs = Vec::new();
         for &node in site.nodes() {
-            match cluster.halt_process(node, self.index, self.signal) {
+            match cluster.processes().halt_process(node, self.index, self.signal) {
                 Ok(proof) => proofs.push(proof),
                 // The node may have just exited.
                 Err(error) => return Ok(Injected::Skipped(format!("{error:#}"))),
@@ -89,7 +89,7 @@ impl Injectable for Halt {
 
     fn heal(&self, site: &Site<'_>) -> anyhow::Result<String> {
         for &node in site.nodes() {
-            site.cluster()?.restore_process(node)?;
+            site.cluster()?.supervisor().restore_process(node)?;
         }
         Ok("the process was started or continued".to_owned())
     }

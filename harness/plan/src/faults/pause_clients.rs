@@ -34,7 +34,7 @@ impl Injectable for Half {
     }
 
     fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
-        let Some(pause) = site.cluster()?.client_pause.get() else {
+        let Some(pause) = site.cluster()?.client_pause().get() else {
             return Ok(Injected::Skipped("no clients run".to_owned()));
         };
         pause.begin(self.is_odd);
@@ -45,7 +45,7 @@ impl Injectable for Half {
     }
 
     fn heal(&self, site: &Site<'_>) -> anyhow::Result<String> {
-        let waiting = match site.cluster()?.client_pause.get() {
+        let waiting = match site.cluster()?.client_pause().get() {
             Some(pause) => pause.end(),
             None => 0,
         };

@@ -25,7 +25,8 @@ impl Injectable for Stop {
 
     fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
         let cluster = site.cluster()?;
-        let proofs = concurrently(site.nodes(), |&node| cluster.stop_gracefully(node))?;
+        let speed = cluster.clocks().speed();
+        let proofs = concurrently(site.nodes(), |&node| cluster.supervisor().stop_gracefully(node, speed))?;
         let proofs: Vec<String> = proofs.into_iter().flatten().collect();
         if proofs.is_empty() {
             return Ok(Injected::Skipped("the node had already exited".to_owned()));
@@ -42,14 +43,14 @@ impl Injectable for Stop {
 /// Starts a node unless it runs, and returns the evidence.
 fn start(cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
     let since = Instant::now();
-    if matches!(cluster.state(node), NodeState::Up { .. } | NodeState::Paused { .. }) {
+    if matches!(cluster.processes().state(node), NodeState::Up { .. } | NodeState::Paused { .. }) {
         return Ok(format!("{node} runs already"));
     }
     let action = Action::Start { node };
     match cluster.try_act(&action) {
         Ok(evidence) => Ok(evidence.proof),
         // The run reports the failure of the node, and goes on.
-        Err(error) if cluster.excuses(&action, since) => Ok(format!("{error:#}")),
+        Err(error) if cluster.supervisor().excuses(&action, since) => Ok(format!("{error:#}")),
         Err(error) => Err(error),
     }
 }

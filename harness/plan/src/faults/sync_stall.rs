@@ -28,15 +28,15 @@ impl Injectable for Stall {
     fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
         let cluster = site.cluster()?;
         for &node in site.nodes() {
-            cluster.hold_sync(node, Some(1));
+            cluster.disks().hold_sync(node, Some(1));
             // A trigger may hold the node at a call until the fault is in place. That call now runs into the stall.
-            cluster.hub.release(node, Release::Proceed);
+            cluster.hub().release(node, Release::Proceed);
         }
         // A local cluster has no workload, so its next sync comes only with the user's next write.
-        if cluster.completed.get().is_none() {
+        if cluster.completed().get().is_none() {
             return Ok(Injected::Verified("the next sync will hang".to_owned()));
         }
-        let waiting = || site.nodes().iter().find(|node| cluster.holds_sync(**node));
+        let waiting = || site.nodes().iter().find(|node| cluster.disks().holds_sync(**node));
         Ok(match until(NEXT_SYNC_TIME_MAX, waiting, Option::is_some) {
             (Some(node), _) => Injected::Verified(format!("{node} waits for a sync")),
             (None, _) => Injected::Skipped("no node made a sync".to_owned()),
@@ -45,7 +45,7 @@ impl Injectable for Stall {
 
     fn heal(&self, site: &Site<'_>) -> anyhow::Result<String> {
         for &node in site.nodes() {
-            site.cluster()?.hold_sync(node, None);
+            site.cluster()?.disks().hold_sync(node, None);
         }
         Ok("the syncs are released".to_owned())
     }

@@ -65,13 +65,13 @@ impl Run<'_> {
         };
         let failover = self.coverage.locked().failover_ms.map(Duration::from_millis).unwrap_or_default();
         let all = self.stall_limit(cluster).max(self.session.system.capabilities().start_timeout);
-        let timeouts = (QUORUM_TIME + 4 * failover + 2 * cluster.start_time, all);
+        let timeouts = (QUORUM_TIME + 4 * failover + 2 * cluster.supervisor().start_time(), all);
         let config = cluster.config().clone();
         Some(Remains {
             driver,
             config,
             speed: self.spec.options.speed(),
-            start_time: cluster.start_time,
+            start_time: cluster.supervisor().start_time(),
             timeouts,
             outside: self.outside.clone(),
         })

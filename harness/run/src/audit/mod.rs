@@ -19,7 +19,7 @@ use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
 use ordeal_cluster::{Cluster, roles_of};
 use ordeal_lab::disk::image::Image;
-use ordeal_lab::disk::{Disk, DiskView, Disks};
+use ordeal_lab::disk::{DiskView, Disks};
 use ordeal_lab::{LabKind, disk};
 use ordeal_plan::{FaultKind, has_episodes};
 use ordeal_system::{Capabilities, Copies};
@@ -113,20 +113,22 @@ impl Audit {
     /// Begins, in a cluster that serves.
     pub(super) fn begin(&self, cluster: &Cluster, clients: &Observers) {
         *self.camera.disks.locked() =
-            cluster.all_nodes().into_iter().zip(cluster.disks().map(Disk::view)).unzip();
+            cluster.all_nodes().into_iter().zip(cluster.disks().all().map(|disk| disk.view())).unzip();
         if let Some(values) = &self.values {
-            cluster.disks().enumerate().for_each(|(index, disk)| disk.track(values.marks(index)));
+            for (index, disk) in cluster.disks().all().enumerate() {
+                disk.track(values.marks(index));
+            }
             let _ = clients.witness.set(values.clone());
         }
         if let Some(states) = self.states.clone() {
-            cluster.hub.listen(Box::new(move |node, side, call| states.note(node, side, call)));
+            cluster.hub().listen(Box::new(move |node, side, call| states.note(node, side, call)));
         }
     }
 
     /// Switches the audit of values off if they cannot be found on the disks. It is called again and again.
     pub(super) fn calibrate(&self, cluster: &Cluster) {
         // A node that syncs nothing may hold all of its writes in a mapping.
-        let write_back = || cluster.disks().for_each(|disk| _ = disk.write_back());
+        let write_back = || cluster.disks().all().for_each(|disk| _ = disk.write_back());
         if self.values.as_ref().is_some_and(|values| !values.calibrate(&write_back)) {
             self.note(NOT_FOUND);
         }
@@ -151,7 +153,8 @@ impl Audit {
 
     /// Carries on in a cluster that has recovered, if it has all of its nodes.
     pub(super) fn resume(&self, cluster: &Cluster) {
-        let is_whole = cluster.expected_nodes() == cluster.nodes() && cluster.corrupted().is_none();
+        let is_whole =
+            cluster.supervisor().expected_nodes() == cluster.nodes() && cluster.files().corrupted().is_none();
         self.values.iter().for_each(|values| values.set_suspended(!is_whole));
         self.values.iter().for_each(|values| values.set_changing(false));
         self.states.iter().for_each(|states| states.set_suspended(!is_whole));

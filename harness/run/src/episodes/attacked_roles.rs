@@ -41,7 +41,7 @@ impl<'a> Context<'a> {
         episode: &dyn Nemesis,
         is_timed: bool,
     ) -> Option<Attack<'a>> {
-        if !can_run_without(episode, self.cluster.lost().len(), self.cluster.nodes().len()) {
+        if !can_run_without(episode, self.cluster.supervisor().lost().len(), self.cluster.nodes().len()) {
             return None;
         }
         let roles = self.cluster.roles();
@@ -87,7 +87,7 @@ impl<'a> Context<'a> {
         // 5. Kill workers before their servers. Just after a kill of its server, a worker is still reconnecting, and its
         // own kill would interrupt nothing.
         if best == Gain::Essential && main_kind(episode) == Some(FaultKind::Kill) {
-            let traffic = self.cluster.traffic();
+            let traffic = self.cluster.network().traffic();
             prefer(&mut attacks, |role| !traffic.serves_others(&role.nodes));
         }
 
@@ -139,7 +139,7 @@ impl<'a> Context<'a> {
     fn weight(&self, role: &NodeRole, episode: &str) -> usize {
         // A long outage tests the retries of other nodes. Those of the workload's clients are not under test.
         let serves_clients = role.serves_clients && episode != LONG_OUTAGE;
-        if serves_clients || role.fails_over || self.cluster.traffic().serves_others(&role.nodes) {
+        if serves_clients || role.fails_over || self.cluster.network().traffic().serves_others(&role.nodes) {
             SERVING_WEIGHT
         } else {
             1
@@ -147,7 +147,7 @@ impl<'a> Context<'a> {
     }
 
     fn lost_nodes(&self, role: &NodeRole) -> usize {
-        self.cluster.lost().iter().filter(|node| role.nodes.contains(node)).count()
+        self.cluster.supervisor().lost().iter().filter(|node| role.nodes.contains(node)).count()
     }
 }
 

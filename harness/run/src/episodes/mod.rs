@@ -95,7 +95,7 @@ pub(super) fn run(
             && cx.elapsed() < run.time()
             && !session.stop.wait(context::waits::POLL_INTERVAL_MAX)
         {}
-        cluster.observe_traffic();
+        cluster.network().observe_traffic();
         let progress = Progress {
             now: cx.elapsed(),
             injected: &cx.injected,
@@ -126,7 +126,7 @@ pub(super) fn run(
         cx.with_role(attack.position, |cx| run_one(cx, planned, script, turn))?;
         scheduler.finish(turn, began.elapsed());
         // With a node lost, most faults only take the majority away. The next run has a whole cluster.
-        if is_focused && is_replicated && turn.allowance.must_fit && !cluster.lost().is_empty() {
+        if is_focused && is_replicated && turn.allowance.must_fit && !cluster.supervisor().lost().is_empty() {
             session.stop.set();
         }
     }
@@ -163,7 +163,7 @@ fn run_one(
     };
     // Stalls may be why the first attempt ran out of time.
     let cluster = cx.cluster;
-    let calm = if turn.repetition > 0 { cluster.calm() } else { None };
+    let calm = if turn.repetition > 0 { cluster.stalls().calm() } else { None };
     let result = cx.perform(&body, seed, turn.allowance);
     drop(calm);
     // An episode that the end of the run has cut short may have left something undone.

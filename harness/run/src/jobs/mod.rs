@@ -109,7 +109,7 @@ impl Run<'_> {
             is_over()
                 || session.interrupt.is_requested()
                 || !self.supervise(cluster, true)
-                || !cluster.lost().is_empty()
+                || !cluster.supervisor().lost().is_empty()
                 || session.has_problem(Cause::SetUp)
         };
         let waiter =
@@ -204,7 +204,7 @@ impl Jobs {
     /// Waits once the clients have stopped, and records the end. Returns false if the waiter gave up.
     fn await_rest(&self, waiter: &Waiter<'_>) -> anyhow::Result<bool> {
         let JobSettings { promise, idle_timeout: declared, wait_limit } = self.settings;
-        let speed = waiter.cluster.speed;
+        let speed = waiter.cluster.clocks().speed();
         let idle_timeout = self.idle_timeout(waiter);
         // Whatever has lengthened the idle timeout lengthens the limit too.
         let limit = speed.to_real(wait_limit) + idle_timeout.saturating_sub(speed.to_real(declared));
@@ -248,8 +248,9 @@ impl Jobs {
                 return None;
             }
             // A job passes through the nodes one after another, so they are one group.
-            let idle =
-                clock.read(progress, now.max(progress), || Usage::of(vec![waiter.cluster.cpu_times()]));
+            let idle = clock.read(progress, now.max(progress), || {
+                Usage::of(vec![waiter.cluster.processes().cpu_times()])
+            });
             if idle >= idle_timeout {
                 return Some(WaitEnd::Idle);
             }
@@ -269,8 +270,9 @@ impl Jobs {
 
     /// Returns the idle timeout in real time. A node may still have to start, and to reconnect.
     fn idle_timeout(&self, waiter: &Waiter<'_>) -> Duration {
-        let declared = waiter.cluster.speed.shorten(self.settings.idle_timeout, IDLE_TIMEOUT_FLOOR);
-        declared.max(2 * waiter.outage).max(2 * waiter.cluster.start_time)
+        let declared =
+            waiter.cluster.clocks().speed().shorten(self.settings.idle_timeout, IDLE_TIMEOUT_FLOOR);
+        declared.max(2 * waiter.outage).max(2 * waiter.cluster.supervisor().start_time())
     }
 
     /// Returns the jobs whose submission has succeeded.

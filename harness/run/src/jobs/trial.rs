@@ -41,7 +41,7 @@ pub fn try_jobs(
     let shared = Arc::clone(system) as Arc<dyn System>;
     let part = Part::new(entry, (&settings, &Options::default()), &shared, cluster.members(), files)?;
     let screen = Screen::new();
-    let give_up = || system.check_protocol().is_err() || !cluster.crashed().is_empty();
+    let give_up = || system.check_protocol().is_err() || !cluster.processes().crashed().is_empty();
     let waiter = Waiter { cluster, screen: &screen, outage: Duration::ZERO, give_up: &give_up };
     let result = jobs.collect_during(|| {
         let workers = Workers::start_part(part, false)?;
@@ -56,7 +56,7 @@ pub fn try_jobs(
     });
     screen.clear();
     result?;
-    if let Some((node, reason)) = cluster.crashed().first() {
+    if let Some((node, reason)) = cluster.processes().crashed().first() {
         anyhow::bail!("without faults, {} crashed: {reason}", system.label(*node));
     }
     let analysis = verdict::jobs::check(&run, &jobs.history(), &[])?.analysis;

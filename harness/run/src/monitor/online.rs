@@ -130,22 +130,22 @@ impl Run<'_> {
     fn halt(&self, cluster: &Cluster, finding: &Finding) -> Result<(), StoreError> {
         let found_ns = self.session.now_ns();
         let _ = self.early_violation.set(finding.what.to_owned());
-        let frozen = cluster.freeze();
-        let frozen_ns = self.session.now_ns();
-        let stop = Stop {
-            op: finding.op.0,
-            other: finding.other.map(|op| op.0),
-            key: finding.key.to_string(),
-            what: finding.what.to_owned(),
-            returned_ns: finding.time_ns,
-            found_ns,
-            frozen_ns,
-        };
-        self.session.screen.say(&format!("violation found: {stop}"));
-        let states = frozen.descriptions.clone();
-        diagnostics::logs(&self.session.dir, cluster);
-        drop(frozen);
-        diagnostics::status(&self.session.dir, &states, &cluster.views());
+        let (stop, states) = cluster.processes().while_frozen(|states| {
+            let frozen_ns = self.session.now_ns();
+            let stop = Stop {
+                op: finding.op.0,
+                other: finding.other.map(|op| op.0),
+                key: finding.key.to_string(),
+                what: finding.what.to_owned(),
+                returned_ns: finding.time_ns,
+                found_ns,
+                frozen_ns,
+            };
+            self.session.screen.say(&format!("violation found: {stop}"));
+            diagnostics::logs(&self.session.dir, cluster);
+            (stop, states.to_vec())
+        });
+        diagnostics::status(&self.session.dir, &states, &cluster.membership().views());
         let noted = self.session.events.write(&Event::Stopped { stop });
         self.session.stop.set();
         noted

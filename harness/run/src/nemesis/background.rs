@@ -38,7 +38,7 @@ impl Run<'_> {
         let (log, _) = cluster.side_log(LOG)?;
         let nodes = &cluster.roles()[0].nodes;
         let pairs = names.iter().flat_map(|name| nodes.iter().map(move |node| (name, *node)));
-        let completed = || cluster.completed.get().map_or(0, |count| count());
+        let completed = || cluster.completed().get().map_or(0, |count| count());
         let repeat = |(number, (name, node)): (u32, (&String, NodeId)), ended: &Latch| {
             // The actions take the streams of the clients' retries from the far end.
             let mut rng = generator(self.spec.settings().seed, Stream::Retries(u32::MAX - number));
@@ -61,7 +61,8 @@ impl Run<'_> {
         let is_suspended = self.wants_quiet()
             || self.suspends_actions.load(Ordering::Relaxed)
             || self.waiting_for.locked().is_some();
-        !is_suspended && matches!(cluster.state(node), NodeState::Up { .. } | NodeState::Paused { .. })
+        !is_suspended
+            && matches!(cluster.processes().state(node), NodeState::Up { .. } | NodeState::Paused { .. })
     }
 
     /// Runs an action, and returns the time that a success took.

@@ -321,7 +321,7 @@ impl<'a> Injector<'a> {
 
     /// Returns whether an action failed because its node did. The run reports that, and goes on.
     fn is_excused(&self, action: &Action, since: Instant) -> bool {
-        self.target.cluster().is_some_and(|cluster| cluster.excuses(action, since))
+        self.target.cluster().is_some_and(|cluster| cluster.supervisor().excuses(action, since))
     }
 
     /// Carries out an action on top of the active faults.

@@ -57,11 +57,11 @@ impl Run<'_> {
     fn watch_faults(&self, cluster: &Cluster, clients: &dyn Clients) -> anyhow::Result<Option<Pending>> {
         let start = Instant::now();
         let over = Latch::new();
-        let _ = clients.observers().hub.set(Arc::clone(&cluster.hub));
-        let _ = cluster.client_pause.set(Arc::clone(&clients.observers().pause));
-        cluster.hub.set_situation(episodes::STEADY);
+        let _ = clients.observers().hub.set(Arc::clone(&cluster.hub()));
+        let _ = cluster.client_pause().set(Arc::clone(&clients.observers().pause));
+        cluster.hub().set_situation(episodes::STEADY);
         let tally = Arc::clone(clients.tally());
-        let _ = cluster.completed.set(Box::new(move || tally.counts().0));
+        let _ = cluster.completed().set(Box::new(move || tally.counts().0));
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {
                 let ended = if has_episodes(&self.spec.entries) || self.spec.options.upgrade_from.is_some() {
@@ -75,7 +75,8 @@ impl Run<'_> {
             let watched = self.watch(cluster, clients, start, &over);
             self.session.stop.set();
             let ended = cluster
-                .waits
+                .supervisor()
+                .waits()
                 .during("the last fault to end", || faults.join())
                 .unwrap_or_else(|_| vec![None]);
             watched?;
@@ -121,7 +122,7 @@ impl Run<'_> {
         // A change may need every node.
         let change = |kind| match changes.run(kind) {
             Err(ScheduleError::NotVerified { .. } | ScheduleError::NotStarted { .. })
-                if target.has_any_failed(start) =>
+                if target.supervisor().has_any_failed(start) =>
             {
                 Ok(None)
             }
@@ -154,7 +155,7 @@ impl Run<'_> {
         {
             return Ok(true);
         }
-        if !cluster.lost().is_empty() {
+        if !cluster.supervisor().lost().is_empty() {
             return Ok(has_episodes(&self.spec.entries));
         }
         let asked_ns = self.session.now_ns();

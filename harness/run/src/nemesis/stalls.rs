@@ -41,7 +41,7 @@ struct Log {
 impl Run<'_> {
     /// Runs `faults`, and meanwhile stalls threads if the run asks for that.
     pub(crate) fn with_stalls<T>(&self, cluster: &Cluster, faults: impl FnOnce() -> T) -> T {
-        let Some(budget) = cluster.stall_budget() else { return faults() };
+        let Some(budget) = cluster.stalls().budget() else { return faults() };
         let (ready, over) = (Latch::new(), Latch::new());
         std::thread::scope(|scope| {
             scope.spawn(|| {
@@ -51,7 +51,10 @@ impl Run<'_> {
             });
             let _over = SetOnDrop(&over);
             // Reading a large program takes seconds, which must not count as the run's time.
-            cluster.waits.during("the tables of the nodes' functions", || while !ready.wait(TICK) {});
+            cluster
+                .supervisor()
+                .waits()
+                .during("the tables of the nodes' functions", || while !ready.wait(TICK) {});
             faults()
         })
     }
@@ -67,8 +70,9 @@ impl Run<'_> {
             .all_nodes()
             .into_iter()
             .filter(|node| cluster.role_of(*node).kinds().contains(FaultKind::Stalls));
-        let stallers =
-            Vec::from_iter(nodes.map(|node| (node, Staller::new(cluster.tracer(node), &tables, budget))));
+        let stallers = Vec::from_iter(
+            nodes.map(|node| (node, Staller::new(cluster.stalls().tracer(node), &tables, budget))),
+        );
         let seed = derive(self.spec.settings().seed, Stream::Faults);
         let result = std::thread::scope(|scope| {
             let tracers = Vec::from_iter(
@@ -80,14 +84,14 @@ impl Run<'_> {
             let mut result = Ok(());
             // This only notes the processes.
             for (node, staller) in &stallers {
-                staller.update(&cluster.own_pids(*node), &mut rng, &mut log.findings);
+                staller.update(&cluster.processes().own_pids(*node), &mut rng, &mut log.findings);
             }
             while result.is_ok() && !over.is_set() && !tracers.iter().any(|tracer| tracer.is_finished()) {
                 let _calm = self.wants_quiet().then(|| budget.calm());
                 budget.set_longest(self.longest_stall());
                 let said = log.findings.refusals.clone();
                 for (node, staller) in &stallers {
-                    staller.update(&cluster.own_pids(*node), &mut rng, &mut log.findings);
+                    staller.update(&cluster.processes().own_pids(*node), &mut rng, &mut log.findings);
                 }
                 for reason in log.findings.refusals.difference(&said) {
                     self.session.screen.say(&format!("note: no stalls in {}", printable(reason)));

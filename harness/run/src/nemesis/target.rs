@@ -111,7 +111,7 @@ impl FaultTarget for Cluster {
         before: &Impairments,
         after: &Impairments,
     ) -> Result<Evidence, NotVerified> {
-        Cluster::impair(self, action, before, after)
+        self.network().impair(action, before, after)
     }
 
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
@@ -123,15 +123,15 @@ impl FaultTarget for Cluster {
     }
 
     fn states(&self) -> BTreeMap<NodeId, NodeState> {
-        Cluster::states(self)
+        self.processes().states()
     }
 
     fn is_up(&self, node: NodeId) -> bool {
-        matches!(self.state(node), NodeState::Up { .. })
+        matches!(self.processes().state(node), NodeState::Up { .. })
     }
 
     fn views(&self) -> BTreeMap<NodeId, NodeView> {
-        Cluster::views(self)
+        self.membership().views()
     }
 
     fn remedies(&self) -> Vec<Action> {
@@ -139,11 +139,11 @@ impl FaultTarget for Cluster {
     }
 
     fn born_since(&self, node: NodeId, since_ns: u64) -> Option<u64> {
-        Cluster::born_since(self, node, since_ns)
+        self.supervisor().born_since(node, since_ns)
     }
 
     fn answered(&self) -> u64 {
-        self.completed.get().map_or(0, |count| count())
+        self.completed().get().map_or(0, |count| count())
     }
 
     fn passed(&self, link: Link, message: &str) -> u64 {
@@ -151,16 +151,16 @@ impl FaultTarget for Cluster {
     }
 
     fn hold_sync(&self, node: NodeId, count: Option<u64>) {
-        Cluster::hold_sync(self, node, count);
+        self.disks().hold_sync(node, count);
     }
 
     fn holds_sync(&self, node: NodeId) -> bool {
-        Cluster::holds_sync(self, node)
+        self.disks().holds_sync(node)
     }
 
     fn open_move(&self, shard: u32, steps: u32) -> Result<Moving, NotVerified> {
         let action = Action::MoveShard { shard, steps };
-        Cluster::open_move(self, shard, steps).map_err(|error| NotVerified::from_error(&action, &error))
+        self.membership().open_move(shard, steps).map_err(|error| NotVerified::from_error(&action, &error))
     }
 }
 

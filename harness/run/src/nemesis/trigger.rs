@@ -67,7 +67,7 @@ impl Watch {
         if self.trap.is_none()
             && let Some(cluster) = target.cluster()
         {
-            self.trap = Some(cluster.hub.arm(event.filter()));
+            self.trap = Some(cluster.hub().arm(event.filter()));
         }
         false
     }
@@ -115,7 +115,7 @@ pub fn has_expired(trigger: Option<&Trigger>, answered: u64, elapsed: Duration, 
 pub fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &Fault) {
     if let Some(cluster) = target.cluster() {
         let moment = Hit::moment(hit.pattern.kind, hit.is_starting);
-        cluster.hub.struck(&hit.pattern.class(), format!("{moment} {}", fault.label()));
+        cluster.hub().struck(&hit.pattern.class(), format!("{moment} {}", fault.label()));
     }
 }
 

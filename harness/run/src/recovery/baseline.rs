@@ -24,7 +24,7 @@ const POLLS_MIN: u32 = 5;
 impl Check<'_> {
     /// Waits until a new cluster serves, and notes what its nodes can do.
     pub(crate) fn take_baseline(mut self) -> anyhow::Result<()> {
-        let wait = self.cluster.waits.begin("the cluster to take a write");
+        let wait = self.cluster.supervisor().waits().begin("the cluster to take a write");
         self.state.probes.connect(self.cluster, self.run.spec.settings(), Duration::ZERO)?;
         let (nodes, limit) = (self.cluster.nodes(), self.run.stall_limit(self.cluster));
         let serves = self.poll_until(nodes, nodes, limit, |check| check.survey.takes_writes);
@@ -58,11 +58,11 @@ impl Check<'_> {
                 Sample::Unreliable => self.since.elapsed() >= least,
                 Sample::Doubtful | Sample::TooSmall => false,
             };
-            let awaits_write =
-                clients.writes() == 0 && self.since.elapsed() < BASELINE_TIME + self.cluster.start_time;
+            let awaits_write = clients.writes() == 0
+                && self.since.elapsed() < BASELINE_TIME + self.cluster.supervisor().start_time();
             !awaits_write && nodes.iter().all(is_settled)
         };
-        let wait = self.cluster.waits.begin("the first answers to the clients");
+        let wait = self.cluster.supervisor().waits().begin("the first answers to the clients");
         while !is_sampled() && self.since.elapsed() < most && !(self.give_up)() {
             if let Some(node) = nodes
                 .iter()
@@ -85,7 +85,7 @@ impl Check<'_> {
 
     /// Returns the shortest and the longest wait for a node that does not show an ability.
     fn baseline_times(&self) -> (Duration, Duration) {
-        let start_time = self.cluster.start_time;
+        let start_time = self.cluster.supervisor().start_time();
         (BASELINE_TIME + start_time.min(LONG_WAIT), BASELINE_TIME_MAX + 2 * start_time)
     }
 

@@ -97,7 +97,7 @@ impl Check<'_> {
 
     fn shorter_wait(&self, failovers: u32) -> Duration {
         let failover = Duration::from_millis(self.run.coverage.locked().failover_ms.unwrap_or(0));
-        WAIT_MIN.max(failovers * failover).max(WAIT_STARTS * self.cluster.start_time)
+        WAIT_MIN.max(failovers * failover).max(WAIT_STARTS * self.cluster.supervisor().start_time())
     }
 
     fn abandon(&mut self, missing: &BTreeMap<NodeId, Ability>) {
@@ -105,7 +105,7 @@ impl Check<'_> {
         if self.survey.takes_writes {
             // The other nodes still get their final reads.
             for &node in missing.keys() {
-                self.cluster.mark_lost(node);
+                self.cluster.supervisor().mark_lost(node);
             }
         } else {
             self.state.is_down = true;

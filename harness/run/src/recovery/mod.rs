@@ -105,7 +105,7 @@ impl Run<'_> {
         STALL_MIN
             .max(declared)
             .max(failover.saturating_mul(STALL_FAILOVERS))
-            .max(STALL_STARTS * cluster.start_time)
+            .max(STALL_STARTS * cluster.supervisor().start_time())
     }
 
     /// Reports crashes and restarts their nodes. Returns whether enough of the cluster is left to go on.
@@ -113,20 +113,21 @@ impl Run<'_> {
         let session = &self.session;
         session.report_crashes(cluster);
         if !session.system.capabilities().recovers {
-            return cluster.crashed().is_empty();
+            return cluster.processes().crashed().is_empty();
         }
         // A signal to the harness may have stopped the nodes too.
         if !session.interrupt.is_requested()
-            && let Err(error) = cluster.restart_failed(is_healed)
+            && let Err(error) = cluster.supervisor().restart_failed(is_healed)
         {
             session.report(Problem::of(cause_of(&error), explain(&error)));
         }
-        cluster.has_quorum()
+        cluster.supervisor().has_quorum()
     }
 
     /// Returns whether the cluster must serve, although it may have lost nodes.
     pub(super) fn must_serve(&self, cluster: &Cluster) -> bool {
-        cluster.lost().is_empty() || (cluster.has_quorum() && self.session.system.capabilities().fails_over)
+        cluster.supervisor().lost().is_empty()
+            || (cluster.supervisor().has_quorum() && self.session.system.capabilities().fails_over)
     }
 }
 
@@ -144,7 +145,7 @@ impl Check<'_> {
 
     /// Returns whether a node works again within `limit`. Other faults may be active, so it need not.
     pub(super) fn has_recovered(mut self, node: NodeId, limit: Duration) -> bool {
-        let nodes = self.cluster.expected_nodes();
+        let nodes = self.cluster.supervisor().expected_nodes();
         self.poll_until(&nodes, &self.nodes_to_read(&[node]), limit, |check| {
             check.survey.takes_writes && check.missing(&[node]).is_empty()
         })
@@ -156,12 +157,12 @@ impl Check<'_> {
         if self.state.is_down {
             return false;
         }
-        let _calm = self.cluster.calm();
+        let _calm = self.cluster.stalls().calm();
         self.survey.progress = Instant::now();
         let (began, mut clock) = (Instant::now(), StallClock::default());
         while !(self.give_up)() {
             self.run.supervise(self.cluster, true);
-            let nodes = self.cluster.expected_nodes();
+            let nodes = self.cluster.supervisor().expected_nodes();
             self.poll(&nodes, &self.nodes_to_read(if all_nodes { &nodes } else { &[] }));
             let mut missing = self.missing(&nodes);
             missing.retain(|_, ability| all_nodes || *ability == Ability::Runs);
@@ -169,7 +170,7 @@ impl Check<'_> {
                 if all_nodes {
                     self.state.pids = self.survey.pids.clone();
                 }
-                return !nodes.is_empty() || self.cluster.has_quorum();
+                return !nodes.is_empty() || self.cluster.supervisor().has_quorum();
             }
             let limit = self.limit(&nodes, &missing);
             let stall = clock.read(self.survey.progress, Instant::now(), || self.usage(&missing));
@@ -200,9 +201,9 @@ impl Check<'_> {
         let mut working = Vec::new();
         for node in self.cluster.all_nodes() {
             if self.survey.takes_writes && !missing.contains_key(&node) {
-                working.push(self.cluster.cpu_times_of(node));
+                working.push(self.cluster.processes().cpu_times_of(node));
             } else {
-                awaited.push(self.cluster.cpu_times_of(node));
+                awaited.push(self.cluster.processes().cpu_times_of(node));
             }
         }
         Usage::of(awaited).with_working(working)
@@ -236,7 +237,7 @@ impl Check<'_> {
                 self.survey.show(Ability::Serves, node);
             }
         }
-        self.missing(nodes).into_keys().for_each(|node| self.cluster.mark_recovering(node));
+        self.missing(nodes).into_keys().for_each(|node| self.cluster.supervisor().mark_recovering(node));
     }
 
     /// Returns the nodes at which a read is worth its time. One that is not answered takes a whole timeout.
@@ -281,7 +282,9 @@ impl Check<'_> {
             missing.extend(baseline.missing(&shown, &own));
         }
         // A change may need the node that is lost.
-        missing.retain(|_, ability| *ability != Ability::FinishesChanges || self.cluster.lost().is_empty());
+        missing.retain(|_, ability| {
+            *ability != Ability::FinishesChanges || self.cluster.supervisor().lost().is_empty()
+        });
         missing
     }
 
@@ -291,7 +294,11 @@ impl Check<'_> {
         let is_booting = |(node, ability): (&NodeId, &Ability)| is_new(node) && *ability <= Ability::Listens;
         if !self.survey.takes_writes && !self.run.must_serve(self.cluster) && !missing.iter().any(is_booting)
         {
-            return if nodes.is_empty() { Duration::ZERO } else { LONG_WAIT + 2 * self.cluster.start_time };
+            return if nodes.is_empty() {
+                Duration::ZERO
+            } else {
+                LONG_WAIT + 2 * self.cluster.supervisor().start_time()
+            };
         }
         let stall = self.run.stall_limit(self.cluster).max(2 * self.outage);
         // Nodes wait for each other, so one that starts may hold up the rest.
@@ -333,9 +340,9 @@ impl Check<'_> {
         }
         for (&node, &ability) in missing {
             report(format!("recovery of {node}"), self.describe_stuck_node(node, ability, limit));
-            self.cluster.mark_lost(node);
+            self.cluster.supervisor().mark_lost(node);
         }
-        if !self.cluster.has_quorum() {
+        if !self.cluster.supervisor().has_quorum() {
             session.stop.set();
         }
         true

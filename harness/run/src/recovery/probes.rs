@@ -80,7 +80,8 @@ pub(crate) fn client_setup(cluster: &Cluster, settings: &Settings, prefer: NodeI
         prefer,
         seed: derive(settings.seed, Stream::Retries(u32::MAX)),
         deadline: cluster
-            .speed
+            .clocks()
+            .speed()
             .shorten(Duration::from_millis(settings.op_timeout_ms).max(TIMEOUT_MIN), TIMEOUT_FLOOR),
     }
 }
@@ -163,7 +164,7 @@ impl Probes {
         nodes: &[NodeId],
         reads: &[NodeId],
     ) -> Vec<NodeView> {
-        nodes.iter().for_each(|&node| survey.note_process(node, &cluster.state(node)));
+        nodes.iter().for_each(|&node| survey.note_process(node, &cluster.processes().state(node)));
         let (mut readers, timeout) = (BTreeMap::from_iter(self.readers.iter_mut()), self.timeout);
         readers.retain(|node, _| {
             survey.marked.is_some() && reads.contains(node) && !survey.shown.has(Ability::ShowsWrites, **node)
@@ -268,10 +269,16 @@ impl Answers {
             Some(value.and_then(|value| value.as_str().strip_prefix(VALUE)?.parse().ok()).unwrap_or(0))
         };
         Answers {
-            listens: has_listened || cluster.is_listening(node),
+            listens: has_listened || cluster.supervisor().is_listening(node),
             marker: reader.and_then(read),
-            view: cluster.address(node).and_then(|address| cluster.view(node, address, timeout)),
-            gauge: cluster.gauge(node, Gauge::Applied).map(|index| (cluster.group_of(node), index)),
+            view: cluster
+                .network()
+                .address(node)
+                .and_then(|address| cluster.membership().view(node, address, timeout)),
+            gauge: cluster
+                .membership()
+                .gauge(node, Gauge::Applied)
+                .map(|index| (cluster.group_of(node), index)),
         }
     }
 

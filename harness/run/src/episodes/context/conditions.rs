@@ -75,7 +75,7 @@ impl Context<'_> {
         }
         let percent = whole(100.0 * rng.random_range(STRETCH_DOUBLINGS).exp2());
         conditions.waits_percent = Some(percent).filter(|percent| waits && (has_time || *percent < 100));
-        if syncs && self.cluster.disks().next().is_some() {
+        if syncs && self.cluster.disks().are_simulated() {
             let timeout_ms = self.op_timeout().as_secs_f64() * 1e3;
             let slowest_ms = (self.failover().as_secs_f64() * 1e3 * SYNC_FAILOVERS_MAX)
                 .min(timeout_ms * SYNC_TIMEOUTS_MAX);
@@ -97,7 +97,7 @@ impl Context<'_> {
     /// Brings about the conditions of the current episode.
     pub fn apply_conditions(&mut self) -> Step {
         for (&node, &ms) in self.cluster.nodes().iter().zip(&self.conditions.syncs_ms) {
-            self.cluster.set_sync_latency(node, Duration::from_millis(ms.into()));
+            self.cluster.disks().set_sync_latency(node, Duration::from_millis(ms.into()));
         }
         self.load.set_level(self.conditions.load);
         match self.conditions.load {
@@ -107,7 +107,7 @@ impl Context<'_> {
                 // Faster clocks do not work off a backlog sooner.
                 let least = match self.is_outage_of_dependency() {
                     true => SILENCE_MIN,
-                    false => self.cluster.speed.to_real(SILENCE_MIN),
+                    false => self.cluster.clocks().speed().to_real(SILENCE_MIN),
                 };
                 self.extend(least);
                 self.sleep(self.failover().mul_f64(LEAD_IN * self.conditions.stretch()).max(least))
@@ -155,7 +155,10 @@ impl Context<'_> {
     pub fn end_conditions(&mut self) {
         self.conditions = Conditions::default();
         self.load.set_level(Full);
-        self.cluster.nodes().iter().for_each(|&node| self.cluster.set_sync_latency(node, Duration::ZERO));
+        self.cluster
+            .nodes()
+            .iter()
+            .for_each(|&node| self.cluster.disks().set_sync_latency(node, Duration::ZERO));
     }
 
     /// Waits for something that needs writes, whatever the load. Clients that are pinned to the episode's leader keep

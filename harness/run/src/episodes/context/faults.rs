@@ -66,9 +66,9 @@ impl Context<'_> {
             return Ok(resolved);
         };
         // Undoing the damage starts the node, which would end the fault that has stopped it.
-        let is_stopped = |node: NodeId| match self.cluster.state(node) {
+        let is_stopped = |node: NodeId| match self.cluster.processes().state(node) {
             NodeState::Up { .. } => false,
-            NodeState::Down => self.cluster.corrupted() != Some(node),
+            NodeState::Down => self.cluster.files().corrupted() != Some(node),
             NodeState::Paused { .. } | NodeState::Crashed { .. } => true,
         };
         match nodes.iter().find(|&&node| is_stopped(node)) {
@@ -169,7 +169,7 @@ impl Context<'_> {
     /// Makes syncs hang until they are released or the node loses power.
     pub fn stall_syncs(&mut self, nodes: &[NodeId]) {
         for &node in nodes {
-            self.cluster.hold_sync(node, Some(1));
+            self.cluster.disks().hold_sync(node, Some(1));
             self.stalled.insert(node, self.run.session.now_ns());
         }
     }
@@ -177,7 +177,7 @@ impl Context<'_> {
     pub fn release_syncs(&mut self) -> Step {
         self.log_stalls()?;
         for &node in self.cluster.nodes() {
-            self.cluster.hold_sync(node, None);
+            self.cluster.disks().hold_sync(node, None);
         }
         Ok(())
     }
@@ -185,7 +185,7 @@ impl Context<'_> {
     /// Logs the stalls that a node ran into.
     fn log_stalls(&mut self) -> Step {
         for (node, since_ns) in std::mem::take(&mut self.stalled) {
-            if !self.cluster.holds_sync(node) {
+            if !self.cluster.disks().holds_sync(node) {
                 continue;
             }
             let name = format!("sync stall of {node}");
@@ -250,7 +250,7 @@ impl Context<'_> {
     pub fn reset_connections(&mut self, node: NodeId) -> Step {
         let (mut links, since_ns) = (all_links(&self.cluster.all_nodes()), self.run.session.now_ns());
         links.retain(|link| link.from == node);
-        match self.cluster.reset_connections(&links) {
+        match self.cluster.network().reset_connections(&links) {
             Ok(proof) => {
                 self.log(FaultKind::Packets, format!("packets to and from {node}: reset"), since_ns, &proof)
             }

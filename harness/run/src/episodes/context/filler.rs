@@ -124,7 +124,7 @@ impl Context<'_> {
 
     /// Lets the clients write until `node` has taken a snapshot that is well past the index `left_at`.
     fn await_snapshot(&mut self, node: NodeId, left_at: u64) -> Step {
-        let count = |cx: &Self| cx.cluster.gauge(node, Gauge::Snapshots);
+        let count = |cx: &Self| cx.cluster.membership().gauge(node, Gauge::Snapshots);
         let newest = |cx: &Self| count(cx).or_else(|| Some(cx.view(node)?.snapshot)).unwrap_or(0);
         let before = newest(self);
         let goal = if count(self).is_some() { before } else { before.max(left_at + TRAILING_ENTRIES) };

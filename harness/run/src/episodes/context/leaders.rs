@@ -23,7 +23,7 @@ pub struct Leaders {
 impl Leaders {
     /// Returns what the probes show of each role.
     pub fn of(cluster: &Cluster) -> Vec<Leaders> {
-        let views = cluster.views();
+        let views = cluster.membership().views();
         let of_role = |index: usize| {
             let own = || views.values().filter(move |view| cluster.role_index(view.node) == index);
             let leads = |view: &&NodeView| {

@@ -30,7 +30,9 @@ impl Context<'_> {
 
     /// Ends the faults if the replicas of the healed cluster do not converge.
     pub(super) fn compare_markers(&self) {
-        if let Some(&node) = self.divergent_nodes(&self.cluster.expected_nodes(), CONVERGENCE_TIME).first() {
+        if let Some(&node) =
+            self.divergent_nodes(&self.cluster.supervisor().expected_nodes(), CONVERGENCE_TIME).first()
+        {
             let session = &self.run.session;
             let name = session.names.label(node);
             session
@@ -60,7 +62,7 @@ impl Context<'_> {
         let markers = &self.clients.markers;
         let mut readable = nodes.to_vec();
         readable.retain(|&node| self.clients.has_pinned_writers(node));
-        let is_whole_cluster = nodes == self.cluster.expected_nodes();
+        let is_whole_cluster = nodes == self.cluster.supervisor().expected_nodes();
         markers.locked().begin_round(&readable, is_whole_cluster);
         if !markers.locked().is_reading() {
             return;

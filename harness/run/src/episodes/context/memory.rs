@@ -13,7 +13,7 @@ impl Context<'_> {
         if !self.failover.needs_measurement() || !self.run.spec.options.varies(Variation::Episodes) {
             return;
         }
-        if let Some(&time_ms) = self.cluster.hub.memory().failovers_ms.get(&self.timing_key()) {
+        if let Some(&time_ms) = self.cluster.hub().memory().failovers_ms.get(&self.timing_key()) {
             self.failover.note(Duration::from_millis(time_ms));
             self.run.coverage.locked().failover_ms = Some(time_ms);
         }
@@ -22,7 +22,7 @@ impl Context<'_> {
     pub fn remember_failover(&self) {
         let Some(time_ms) = self.run.coverage.locked().failover_ms else { return };
         let key = self.timing_key();
-        self.cluster.hub.with_own(|own| own.failovers_ms.insert(key, time_ms));
+        self.cluster.hub().with_own(|own| own.failovers_ms.insert(key, time_ms));
     }
 
     /// Returns a hash of the settings on which the failover time may depend.

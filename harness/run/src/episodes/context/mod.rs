@@ -223,7 +223,7 @@ impl<'a> Context<'a> {
                 run.spec.options.real_failover(),
                 fails_over,
                 run.time_scale(),
-                cluster.speed,
+                cluster.clocks().speed(),
             ),
             leaders: leaders_by_role[role_index].clone(),
             leaders_by_role,
@@ -246,7 +246,7 @@ impl<'a> Context<'a> {
             Err(Halt::NotReached) => Ok(false),
             // The crash is reported, and the run goes on.
             Err(Halt::Failed(ScheduleError::NotStarted { .. }))
-                if recovers && cluster.has_any_failed(began) =>
+                if recovers && cluster.supervisor().has_any_failed(began) =>
             {
                 Ok(false)
             }
@@ -260,7 +260,7 @@ impl<'a> Context<'a> {
         let conditions = if draws { self.draw_conditions(seed) } else { self.given.conditions.clone() };
         self.done.conditions = conditions.clone();
         let outcome = ended(self.prepare(conditions).and_then(|()| {
-            self.cluster.hub.set_situation(&self.name);
+            self.cluster.hub().set_situation(&self.name);
             episode(self)
         }));
         self.clients.lose_replies(false);
@@ -297,7 +297,7 @@ impl<'a> Context<'a> {
         self.renew();
         if self.baseline.is_none() {
             self.serve(60)?;
-            if self.cluster.speed.is_fast() {
+            if self.cluster.clocks().speed().is_fast() {
                 self.run.session.stop.wait(CALM_TIME);
                 self.renew();
             }
@@ -310,7 +310,7 @@ impl<'a> Context<'a> {
             self.rng.random_range(1..=self.settings.groups) + self.cluster.group_of(self.nodes[0]) - 1;
         self.nodes.shuffle(&mut self.rng);
         // A bare quorum leaves out the last nodes.
-        let lost = self.cluster.lost();
+        let lost = self.cluster.supervisor().lost();
         self.nodes.sort_by_key(|node| lost.contains(node));
         self.choose_leader()?;
         self.conditions = conditions;
@@ -328,7 +328,7 @@ impl<'a> Context<'a> {
 
     /// Returns the real length of a fixed wait for the nodes' timers.
     pub(super) fn timer(&self, time: Duration) -> Duration {
-        self.cluster.speed.shorten(time, time / TIMER_FLOOR_DIVISOR)
+        self.cluster.clocks().speed().shorten(time, time / TIMER_FLOOR_DIVISOR)
     }
 
     /// Returns the operation timeout in real time.
@@ -447,6 +447,6 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn is_up(&self, node: NodeId) -> bool {
-        matches!(self.cluster.state(node), NodeState::Up { .. })
+        matches!(self.cluster.processes().state(node), NodeState::Up { .. })
     }
 }

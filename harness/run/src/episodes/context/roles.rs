@@ -48,18 +48,18 @@ impl<'a> Context<'a> {
 
     /// Returns whether other roles connect to the role, and have no replica to turn to.
     pub fn is_dependency(&self) -> bool {
-        !self.role().fails_over && self.cluster.traffic().serves_others(&self.nodes)
+        !self.role().fails_over && self.cluster.network().traffic().serves_others(&self.nodes)
     }
 
     /// Returns whether the nodes under attack were seen to talk to another role, and never to each other.
     pub fn talks_only_to_other_roles(&self) -> bool {
-        let (traffic, own) = (self.cluster.traffic(), &self.role().nodes);
+        let (traffic, own) = (self.cluster.network().traffic(), &self.role().nodes);
         traffic.connects(own, self.cluster.nodes()) && !traffic.connects(own, own)
     }
 
     /// Returns whether a stop of one of a role's nodes has ended in SIGKILL.
     pub fn has_outlasted_grace(&self, role: &NodeRole) -> bool {
-        role.nodes.iter().any(|&node| self.cluster.has_outlasted_grace(node))
+        role.nodes.iter().any(|&node| self.cluster.supervisor().has_outlasted_grace(node))
     }
 
     /// Runs `body` against the role at `index`. Any other than the timed role borrows that one's failover time.
@@ -70,8 +70,12 @@ impl<'a> Context<'a> {
         }
         let role = &self.cluster.roles()[index];
         let is_possible = role.fails_over && role.nodes.len() >= 3;
-        let borrowed =
-            Failover::new(Some(self.failover()), is_possible, self.run.time_scale(), self.cluster.speed);
+        let borrowed = Failover::new(
+            Some(self.failover()),
+            is_possible,
+            self.run.time_scale(),
+            self.cluster.clocks().speed(),
+        );
         let failover = std::mem::replace(&mut self.failover, borrowed);
         self.switch_role(index);
         let result = body(self);

@@ -77,7 +77,7 @@ impl Context<'_> {
 
     /// Reads the episodes' clock.
     pub fn now(&self) -> Duration {
-        self.clock.borrow_mut().read(self.elapsed(), || self.cluster.cpu_times())
+        self.clock.borrow_mut().read(self.elapsed(), || self.cluster.processes().cpu_times())
     }
 
     /// Returns the time until the deadline.
@@ -130,7 +130,7 @@ impl Context<'_> {
 
     /// Returns the time by which a start of this system exceeds what every episode allows for.
     pub(super) fn slow_start(&self) -> Duration {
-        (2 * self.cluster.start_time).saturating_sub(BUDGET.1)
+        (2 * self.cluster.supervisor().start_time()).saturating_sub(BUDGET.1)
     }
 
     /// Returns the time that is left for each of the fault kinds that are waiting, if any are.

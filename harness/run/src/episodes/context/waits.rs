@@ -133,10 +133,14 @@ impl Context<'_> {
     /// Probes a node. The invariant monitor sees the answer too.
     pub fn view(&self, node: NodeId) -> Option<GroupView> {
         // A node whose call is held may not answer, and its fault is due.
-        let can_answer = || self.is_up(node) && self.cluster.hub.held(node).is_none();
-        let address = self.cluster.address(node).filter(|_| self.leaders.has_probe && can_answer())?;
-        let view =
-            self.cluster.view(node, address, self.cluster.speed.shorten(PROBE_TIMEOUT, PROBE_TIMEOUT / 2))?;
+        let can_answer = || self.is_up(node) && self.cluster.hub().held(node).is_none();
+        let address =
+            self.cluster.network().address(node).filter(|_| self.leaders.has_probe && can_answer())?;
+        let view = self.cluster.membership().view(
+            node,
+            address,
+            self.cluster.clocks().speed().shorten(PROBE_TIMEOUT, PROBE_TIMEOUT / 2),
+        )?;
         self.run.monitor.observe(&self.run.session, &view);
         view.groups.into_iter().find(|replica| replica.group == self.group)
     }
@@ -146,7 +150,7 @@ impl Context<'_> {
     }
 
     pub fn applied(&self, node: NodeId) -> Option<u64> {
-        self.cluster.gauge(node, Gauge::Applied).or_else(|| Some(self.view(node)?.applied))
+        self.cluster.membership().gauge(node, Gauge::Applied).or_else(|| Some(self.view(node)?.applied))
     }
 
     /// Lets these nodes apply what the most advanced of them has applied.
@@ -328,8 +332,8 @@ impl Context<'_> {
 
     fn succeed(&mut self, old: NodeId, successor: &Successor) -> Step<NodeId> {
         if successor.evidence.is_some() {
-            self.deposed =
-                (self.cluster.state(old) != NodeState::Down).then(|| (old, self.clients.reads_sent(old)));
+            self.deposed = (self.cluster.processes().state(old) != NodeState::Down)
+                .then(|| (old, self.clients.reads_sent(old)));
             self.last_deposed = self.deposed;
             self.leaders.followers.clear();
         } else {
@@ -398,7 +402,7 @@ impl Context<'_> {
     }
 
     pub fn timeout_failovers(&self) -> f64 {
-        let starting = self.slow_start().saturating_sub(self.cluster.since_last_start());
+        let starting = self.slow_start().saturating_sub(self.cluster.supervisor().since_last_start());
         TIMEOUT_FAILOVERS.max((self.timer(TIMEOUT_MIN) + starting).div_duration_f64(self.failover()))
     }
 

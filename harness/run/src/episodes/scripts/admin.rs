@@ -57,23 +57,24 @@ pub fn with_spare(cx: &mut Context<'_>, body: fn(&mut Context<'_>) -> Step) -> S
 fn replace_member(cx: &mut Context<'_>) -> Step {
     let admin = cx.cluster.system().admin().ok_or(Halt::NotReached)?;
     let node = if cx.coin() { cx.leader } else { cx.sides().pivot[0] };
-    let node = cx.cluster.corrupted().unwrap_or(node);
+    let node = cx.cluster.files().corrupted().unwrap_or(node);
     let deadline = cx.run.stall_limit(cx.cluster).max(cx.capabilities.start_timeout);
     let contact = Contact { members: cx.cluster.lab().members(), deadline };
     let (name, since_ns) = (|verb| format!("{verb} {node}"), cx.run.session.now_ns());
-    cx.cluster.retire(node);
+    cx.cluster.supervisor().retire(node);
     let has_worked = cx.injected.contains(&FaultKind::Members);
     finish_change(cx, name("remove"), has_worked, || admin.remove(&contact, cx.group, node))?;
     cx.log(FaultKind::Members, name("remove"), since_ns, "the others no longer count it")?;
     let bystander = Vec::from_iter(cx.coin().then(|| cx.others(&[node])[0]));
     let served =
         cx.serve(10).and_then(|()| if bystander.is_empty() { Ok(()) } else { cx.restart(&bystander) });
-    cx.cluster.stop_retired(node);
+    cx.cluster.supervisor().stop_retired(node);
     let since_ns = cx.run.session.now_ns();
     finish_change(cx, name("add"), has_worked, || {
         admin.add(&contact, cx.group, node, &contact.members[&node])
     })?;
-    let proof = cx.cluster.rejoin(node).map_err(|error| ScheduleError::of_step(name("add"), &error))?;
+    let proof =
+        cx.cluster.supervisor().rejoin(node).map_err(|error| ScheduleError::of_step(name("add"), &error))?;
     cx.log(FaultKind::Members, name("add"), since_ns, &proof)?;
     served
 }
@@ -87,7 +88,7 @@ fn finish_change(
 ) -> Step {
     match change() {
         Ok(()) => Ok(()),
-        Err(error) if has_worked || cx.cluster.has_any_failed(cx.began) => {
+        Err(error) if has_worked || cx.cluster.supervisor().has_any_failed(cx.began) => {
             report_stuck(cx, &name, &error);
             cx.run.session.stop.set();
             Err(Halt::NotReached)
@@ -101,7 +102,7 @@ fn require_again(cx: &mut Context<'_>, name: &str, mut request: impl FnMut() -> 
     cx.recover_midway()?;
     let deadline = cx.now() + cx.run.stall_limit(cx.cluster);
     // The request may need every node.
-    while cx.cluster.expected_nodes() == cx.cluster.nodes()
+    while cx.cluster.supervisor().expected_nodes() == cx.cluster.nodes()
         && let Err(error) = request()
         && !cx.run.session.stop.wait(RETRY_PAUSE)
     {
@@ -264,8 +265,9 @@ pub fn interrupt_migration(cx: &mut Context<'_>) -> Step {
     cx.serve(10)?;
     let since_ns = cx.run.session.now_ns();
     cx.slow_links()?;
-    let moves: Vec<_> =
-        (0..shards.min(4)).flat_map(|next| cx.cluster.open_move((first + next) % shards, 1)).collect();
+    let moves: Vec<_> = (0..shards.min(4))
+        .flat_map(|next| cx.cluster.membership().open_move((first + next) % shards, 1))
+        .collect();
     let last = moves.last().ok_or(Halt::NotReached)?;
     cx.group = [last.from, last.to, 0][cx.rng.random_range(0..3)];
     cx.nodes = cx.cluster.nodes().to_vec();
@@ -346,7 +348,7 @@ pub fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
 
 /// A request may need a node that is lost, and that loss has been reported.
 pub(super) fn report_stuck(cx: &Context<'_>, request: &str, reason: &str) {
-    if cx.cluster.lost().is_empty() {
+    if cx.cluster.supervisor().lost().is_empty() {
         let text = format!("{request} did not finish in a healthy cluster: {reason}");
         cx.run.session.report(Problem::new(ProblemKind::NotRecovered, text));
     }

@@ -72,7 +72,7 @@ pub fn late_acks(cx: &mut Context<'_>) -> Step {
     cx.stall_syncs(&followers);
     cx.clients.burst(old);
     cx.wait(1.5)?;
-    if !followers.iter().any(|&node| cx.cluster.holds_sync(node)) {
+    if !followers.iter().any(|&node| cx.cluster.disks().holds_sync(node)) {
         cx.not_reached("no follower waited for a sync");
     }
     cx.block(|from, _| from == old)?;

@@ -38,7 +38,7 @@ enum OutageKind {
 
 /// Takes a node or a whole role away for long. Sessions, leases and retries have longer timeouts than elections.
 pub fn long_outage(cx: &mut Context<'_>) -> Step {
-    let (speed, mut fraction) = (cx.cluster.speed, cx.rng.random::<f64>());
+    let (speed, mut fraction) = (cx.cluster.clocks().speed(), cx.rng.random::<f64>());
     // A longer outage also outlasts the retries that a shorter one does, and other episodes have short ones.
     if cx.is_dependency() {
         fraction = fraction.sqrt();
@@ -74,8 +74,8 @@ pub fn long_outage(cx: &mut Context<'_>) -> Step {
 /// Cuts the role's leader, one of its nodes or all of them from a role that they talk to, in one direction or in both.
 pub fn cut_roles(cx: &mut Context<'_>) -> Step {
     cx.serve(10)?;
-    cx.cluster.observe_traffic();
-    let traffic = cx.cluster.traffic();
+    cx.cluster.network().observe_traffic();
+    let traffic = cx.cluster.network().traffic();
     let mut others = Vec::from_iter(cx.cluster.roles().iter().filter(|role| role.name != cx.role().name));
     if others.iter().any(|role| traffic.connects(&cx.nodes, &role.nodes)) {
         others.retain(|role| traffic.connects(&cx.nodes, &role.nodes));
@@ -116,7 +116,7 @@ fn rolling_restart(cx: &mut Context<'_>) -> Step {
         cx.undo(fault)?;
         // A deploy that is in a hurry goes on anyway.
         if cx.has_recovered(node) {
-            cx.wait_at_most(2.0, || cx.cluster.is_ready(node))?;
+            cx.wait_at_most(2.0, || cx.cluster.supervisor().check_ready(node).is_ok())?;
         }
         if cx.share().is_none() {
             cx.renew();
@@ -137,7 +137,7 @@ fn outage_kinds(cx: &Context<'_>) -> Vec<OutageKind> {
     ];
     let mut allowed =
         Vec::from_iter(all.into_iter().filter_map(|(kind, is_allowed)| is_allowed.then_some(kind)));
-    let traffic = cx.cluster.traffic();
+    let traffic = cx.cluster.network().traffic();
     let is_client = cx.talks_only_to_other_roles() && !traffic.serves_others(&cx.nodes);
     let keeps_process = |kind: &OutageKind| matches!(kind, OutageKind::Pause | OutageKind::Partition);
     if is_client && allowed.iter().any(keeps_process) {
@@ -152,7 +152,7 @@ fn outage_kinds(cx: &Context<'_>) -> Vec<OutageKind> {
 
 /// Returns the real length that lies at `fraction` of a logarithmic scale, from the shortest outage to the longest that fits.
 fn outage_length(cx: &Context<'_>, fraction: f64) -> Duration {
-    let speed = cx.cluster.speed;
+    let speed = cx.cluster.clocks().speed();
     let (mut shortest, mut longest) = (speed.to_real(OUTAGE.start), speed.to_real(OUTAGE.end));
     let mut divisor = RUN_DIVISORS.0;
     if has_failover_time(cx) {

@@ -88,20 +88,20 @@ fn end_disk_fault(cx: &mut Context<'_>, victim: NodeId, fault: FaultId) -> Step 
 /// Corrupts one class of files of one replica. A correct system waits for an intact copy.
 pub fn corrupt_replica(cx: &mut Context<'_>) -> Step {
     // A second node with corrupted files would exceed what replication can hide.
-    on_bare_quorum(cx, cx.cluster.corrupted(), |cx, victim| {
+    on_bare_quorum(cx, cx.cluster.files().corrupted(), |cx, victim| {
         let fault = cx.sample(FaultKind::Damage).with_victims(Victims::Nodes(vec![victim]));
-        let was_intact = cx.cluster.corrupted().is_none();
+        let was_intact = cx.cluster.files().corrupted().is_none();
         cx.serve(30)?;
         cx.done.file = cx.given.file.clone().or_else(|| least_damaged(cx, victim));
-        cx.cluster.aim_damage(cx.done.file.clone());
+        cx.cluster.files().aim_damage(cx.done.file.clone());
         let damage = cx.inject(&fault)?;
         disconnect(cx)?;
         cx.undo(damage)?;
         // A node that exits while it is cut off has told no peer anything, so it can have its files back.
-        if was_intact && cx.cluster.corrupted().is_some() && cx.can_split() {
+        if was_intact && cx.cluster.files().corrupted().is_some() && cx.can_split() {
             cx.wait_at_most(1.0, || !cx.is_up(victim))?;
             if !cx.is_up(victim) {
-                cx.cluster.repair(victim).map_err(|error| failed(victim, &error))?;
+                cx.cluster.files().repair(victim).map_err(|error| failed(victim, &error))?;
                 cx.note(format!("{victim} refused the corrupted files, and got its own back"));
             }
         }
@@ -111,7 +111,7 @@ pub fn corrupt_replica(cx: &mut Context<'_>) -> Step {
 
 /// Chooses one of the classes of a node's files that have been corrupted least.
 fn least_damaged(cx: &Context<'_>, node: NodeId) -> Option<String> {
-    let (mut classes, memory) = (cx.cluster.damage_classes(node), cx.cluster.hub.memory());
+    let (mut classes, memory) = (cx.cluster.files().damage_classes(node), cx.cluster.hub().memory());
     // A copy of the generator, so that a replay draws the same numbers.
     classes.shuffle(&mut cx.rng.clone());
     classes
@@ -126,7 +126,7 @@ pub fn rollback(cx: &mut Context<'_>) -> Step {
     let (victim, kill) = (pivot[0], Fault::kill(Victims::Nodes(pivot.clone())));
     cx.run.audit.iter().for_each(|audit| audit.suspend());
     let down = cx.inject(&kill)?;
-    cx.cluster.back_up(victim).map_err(|error| failed(victim, &error))?;
+    cx.cluster.files().back_up(victim).map_err(|error| failed(victim, &error))?;
     cx.undo(down)?;
     cx.serve(20)?;
     cx.catch_up(&cx.nodes)?;
@@ -140,13 +140,13 @@ pub fn rollback(cx: &mut Context<'_>) -> Step {
     cx.cluster
         .act(&Action::Kill { node: victim })
         .map_err(|reason| ScheduleError::new(Cause::SetUp, kill.to_string(), reason))?;
-    let proof = cx.cluster.roll_back(victim).map_err(|error| failed(victim, &error))?;
+    let proof = cx.cluster.files().roll_back(victim).map_err(|error| failed(victim, &error))?;
     let name = format!("put older files of {victim} back");
     cx.log(FaultKind::Rollback, name, since_ns, &proof)?;
     let mut has_taken_part = false;
     let outcome = rely_on(cx, victim, &[rest, pivot].concat(), &mut has_taken_part);
     if !(has_taken_part && cx.is_up(victim)) {
-        cx.cluster.roll_forward(victim).map_err(|error| failed(victim, &error))?;
+        cx.cluster.files().roll_forward(victim).map_err(|error| failed(victim, &error))?;
         cx.note(format!("{victim} stayed out, and got its newest files back"));
     }
     outcome

@@ -21,7 +21,7 @@ pub fn compose(cx: &mut Context<'_>) -> Step {
     cx.rng.random_range(2..=3_usize);
     let mut strikes = Strikes::new(cx, 0);
     let situation = cx.given.during.clone().unwrap_or_else(|| STEADY.to_owned());
-    cx.cluster.hub.set_situation(&situation);
+    cx.cluster.hub().set_situation(&situation);
     cx.done.during = Some(situation.clone());
     let outcome = follow(cx, &mut strikes, &situation);
     strikes.finish(cx, outcome)
@@ -41,7 +41,7 @@ fn follow(cx: &mut Context<'_>, strikes: &mut Strikes, situation: &str) -> Step 
     while let Some(event) = fired {
         let (last, fault) = strikes.strike(cx, event, |_, _| unreachable!("every step is written"))?;
         let is_crash = matches!(fault.kind.family(), FaultKind::Kill | FaultKind::Power);
-        cx.cluster.hub.set_situation(if is_crash { RESTART } else { COMPOSE });
+        cx.cluster.hub().set_situation(if is_crash { RESTART } else { COMPOSE });
         // The next event comes either while the fault lasts, or during the recovery from it.
         let is_brief = fault.is_instant() || cx.rng.random_ratio(1, 4);
         let is_last = strikes.is_done();

@@ -51,11 +51,11 @@ pub fn crash_point(cx: &mut Context<'_>) -> Step {
     let half_time = cx.now() + cx.time_left() / 2;
     let mut search = CrashSearch { strikes: Strikes::new(cx, STRIKES_MAX), target: None, half_time };
     let situation = cx.given.during.clone().unwrap_or_else(|| search.choose_situation(cx));
-    cx.cluster.hub.set_situation(&situation);
+    cx.cluster.hub().set_situation(&situation);
     cx.done.during = Some(situation.clone());
     let latency = Duration::from_millis(*SYNC_LATENCIES_MS.choose(&mut cx.rng).expect("there are latencies"));
     if cx.conditions.syncs_ms.is_empty() {
-        cx.cluster.nodes().iter().for_each(|&node| cx.cluster.set_sync_latency(node, latency));
+        cx.cluster.nodes().iter().for_each(|&node| cx.cluster.disks().set_sync_latency(node, latency));
     }
     let outcome = match (situation.as_str(), scripts::situation(&situation, &cx.settings)) {
         (_, Some(script)) => search.in_script(cx, script),
@@ -66,7 +66,7 @@ pub fn crash_point(cx: &mut Context<'_>) -> Step {
         _ => search.sweep(cx),
     };
     if let Some(Point { pattern, .. }) = search.target {
-        cx.cluster.hub.with_own(|own| own.class_mut(&pattern.class()).map(|class| class.missed += 1));
+        cx.cluster.hub().with_own(|own| own.class_mut(&pattern.class()).map(|class| class.missed += 1));
     }
     search.strikes.finish(cx, outcome)
 }
@@ -76,7 +76,7 @@ impl CrashSearch {
         if !self.strikes.is_free() {
             return STEADY.to_owned();
         }
-        let (memory, rng) = (cx.cluster.hub.memory(), &mut self.strikes.rng);
+        let (memory, rng) = (cx.cluster.hub().memory(), &mut self.strikes.rng);
         // Without power losses there is no audit, so only the next quorum can show what a strike has cost.
         let is_first_turn = cx.run.coverage.locked().episodes.iter().all(|episode| episode.name != cx.name);
         let prefers_rotation = is_first_turn || rng.random_bool(ROTATION_PROBABILITY);
@@ -206,7 +206,7 @@ impl CrashSearch {
         // Just before its first ordinary write, it has done all that precedes the data, and a kill undoes none of that.
         let before_data =
             self.target.is_none() && cx.allows(FaultKind::Kill) && self.strikes.rng.random_bool(BEFORE_DATA);
-        let hub = &cx.cluster.hub;
+        let hub = &cx.cluster.hub();
         let fired = match before_data {
             true => self.strikes.during(cx, &rest, |_| targets::commonest_write(&hub.memory()), take_over),
             false => self.watch(cx, &rest, Aim { regular: 1, starting: None }, take_over),
@@ -343,7 +343,7 @@ impl CrashSearch {
         if self.is_done(cx) {
             return body(cx).map(|()| None);
         }
-        let (hub, target) = (&cx.cluster.hub, self.target.as_ref());
+        let (hub, target) = (&cx.cluster.hub(), self.target.as_ref());
         let crashes = Crashes::of(cx);
         self.strikes.during(cx, nodes, |rng| targets::filter(hub.memory(), aim, crashes, target, rng), body)
     }
@@ -354,12 +354,12 @@ fn can_rotate(cx: &Context<'_>) -> bool {
 }
 
 fn await_start(cx: &Context<'_>, node: NodeId) -> Step {
-    cx.wait_at_most(TIMEOUT_FAILOVERS, || !cx.cluster.hub.is_starting(node) || cx.view(node).is_some())
+    cx.wait_at_most(TIMEOUT_FAILOVERS, || !cx.cluster.hub().is_starting(node) || cx.view(node).is_some())
 }
 
 /// Heals the cluster, and lets its nodes catch up.
 fn rejoin(cx: &mut Context<'_>) -> Step {
     cx.heal()?;
     cx.serve(5)?;
-    cx.catch_up(&cx.others(cx.cluster.corrupted().as_slice()))
+    cx.catch_up(&cx.others(cx.cluster.files().corrupted().as_slice()))
 }

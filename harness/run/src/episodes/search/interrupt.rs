@@ -57,7 +57,13 @@ const ACTIVITIES: &[Activity] = &[
     activity("election", 3, CRASHES, |cx| cx.failover.is_possible(), election),
     activity("transfer", 2, &[FaultKind::Transfer], |cx| cx.leaders.has_probe, transfer),
     activity("membership", 3, &[FaultKind::Members], can_change_members, membership),
-    activity("migration", 1, &[FaultKind::MoveShards], |cx| cx.cluster.lost().is_empty(), migration),
+    activity(
+        "migration",
+        1,
+        &[FaultKind::MoveShards],
+        |cx| cx.cluster.supervisor().lost().is_empty(),
+        migration,
+    ),
     activity("action", 1, KINDS, |cx| !actions(cx).is_empty(), action),
     activity("restart", 1, CRASHES, |_| true, restart),
 ];
@@ -115,7 +121,7 @@ fn has_snapshots(cx: &Context<'_>) -> bool {
 }
 
 fn can_change_members(cx: &Context<'_>) -> bool {
-    cx.capabilities.admits_spares && cx.cluster.lost().is_empty()
+    cx.capabilities.admits_spares && cx.cluster.supervisor().lost().is_empty()
 }
 
 /// Returns the actions that have an episode in this run's plan.
@@ -194,7 +200,8 @@ fn membership(cx: &mut Context<'_>) -> Step {
 fn migration(cx: &mut Context<'_>) -> Step {
     let (shard, since_ns) = (cx.rng.random_range(0..cx.settings.shards), cx.run.session.now_ns());
     cx.delay_links(LINK_DELAY)?;
-    let moving = cx.cluster.open_move(shard, 1).map_err(|_| cx.not_reached("no migration began"))?;
+    let moving =
+        cx.cluster.membership().open_move(shard, 1).map_err(|_| cx.not_reached("no migration began"))?;
     let (first_group, nodes) = (cx.group, cx.nodes.clone());
     let leaders = [moving.from, moving.to, 0].map(|group| {
         cx.group = group;

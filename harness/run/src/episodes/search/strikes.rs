@@ -81,7 +81,7 @@ impl Strikes {
             None => return body(cx).map(|()| None),
         };
         let (nodes, missing) = (nodes.to_vec(), cx.findings.borrow().missing.clone());
-        cx.trap = Some(cx.cluster.hub.arm(move |seen| nodes.contains(&seen.node) && filter(seen)));
+        cx.trap = Some(cx.cluster.hub().arm(move |seen| nodes.contains(&seen.node) && filter(seen)));
         let outcome = body(cx);
         let trap = cx.trap.take().expect("only this function takes the trap");
         match (outcome, trap.hits().into_iter().next()) {
@@ -115,7 +115,7 @@ impl Strikes {
         while trigger.is_of_disks() && (should_hold || trap.hits().len() < count) && Instant::now() < until {
             cx.run.session.stop.wait(super::super::context::waits::TRAP_INTERVAL);
         }
-        let is_late = trigger.is_of_disks() && cx.cluster.hub.held(hit.node).is_none();
+        let is_late = trigger.is_of_disks() && cx.cluster.hub().held(hit.node).is_none();
         let during = if hit.is_starting { " during its start" } else { "" };
         cx.note(format!("{} on {}{during} at {:.3} s", hit.pattern, hit.node, hit.at_ns as f64 / 1e9));
         cx.done.steps.push(Strike { trigger, fault: fault.clone() });

@@ -240,7 +240,7 @@ pub fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Fault {
         }
     }
     faults.retain(|(fault, _)| cx.allows(fault.kind));
-    let (memory, moment) = (cx.cluster.hub.memory(), Hit::moment(hit.pattern.kind, hit.is_starting));
+    let (memory, moment) = (cx.cluster.hub().memory(), Hit::moment(hit.pattern.kind, hit.is_starting));
     let class = memory.class(&hit.pattern.class());
     let tries =
         |fault: &Fault| class.map_or(0, |class| class.times_struck(&format!("{moment} {}", fault.label())));

@@ -31,7 +31,7 @@ struct NodeMapping {
 }
 
 pub fn walk(cx: &mut Context<'_>) -> Step {
-    cx.cluster.hub.set_situation(WALK);
+    cx.cluster.hub().set_situation(WALK);
     let mut walker = Walker::begin(cx)?;
     // In a quiet walk, only the steps change anything. An action in the background could repair their damage unseen.
     cx.run.suspends_actions.store(cx.conditions.load == LoadLevel::Reads, Ordering::Relaxed);
@@ -51,14 +51,14 @@ pub fn walk(cx: &mut Context<'_>) -> Step {
 fn explore(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
     let mut chooser = Chooser::new(cx);
     let is_main_episode = is_main_episode(cx);
-    let lost_before = cx.cluster.lost().len();
+    let lost_before = cx.cluster.supervisor().lost().len();
     while !chooser.is_done(cx.done.walk.len()) {
         // Among many other episodes, a walk gets no more time than one of them.
         if is_main_episode && cx.share().is_none() {
             cx.renew();
         }
         if walker.stalled_steps >= STALLED_STEPS_MAX
-            || cx.cluster.lost().len() > lost_before
+            || cx.cluster.supervisor().lost().len() > lost_before
             || (walker.has_injected && !cx.has_time_for(STEP_FAILOVERS))
         {
             break;

@@ -186,7 +186,7 @@ impl Chooser {
             last_node: None,
             last_verb: None,
             follow_ups: VecDeque::new(),
-            novelty: cx.cluster.hub.novelty(),
+            novelty: cx.cluster.hub().novelty(),
             rng,
         };
         if chooser.is_calm {
@@ -478,7 +478,7 @@ impl Chooser {
     }
 
     fn choose_node(&mut self, cx: &Context<'_>, candidates: &[NodeId]) -> Option<NodeId> {
-        let before = std::mem::replace(&mut self.novelty, cx.cluster.hub.novelty());
+        let before = std::mem::replace(&mut self.novelty, cx.cluster.hub().novelty());
         let stays =
             self.rng.random_bool(if self.novelty > before { SAME_NODE_AFTER_NOVELTY } else { SAME_NODE });
         match self.last_node {
@@ -529,10 +529,10 @@ fn is_crash(verb: &Verb) -> bool {
 fn crash_share(cx: &Context<'_>) -> f64 {
     let cheap = cx.failover().mul_f64(CHEAP_START_FAILOVERS).max(CHEAP_START);
     // Without failovers, the other absences change little.
-    if !cx.failover.is_possible() || cx.cluster.start_time <= cheap {
+    if !cx.failover.is_possible() || cx.cluster.supervisor().start_time() <= cheap {
         return 1.0;
     }
-    cheap.div_duration_f64(cx.cluster.start_time).max(CRASH_SHARE_MIN)
+    cheap.div_duration_f64(cx.cluster.supervisor().start_time()).max(CRASH_SHARE_MIN)
 }
 
 fn one_of<T: Copy, const COUNT: usize>(choices: [T; COUNT], rng: &mut Pcg64Mcg) -> T {

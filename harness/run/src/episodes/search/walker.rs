@@ -94,7 +94,7 @@ impl Walker {
 
     /// Returns whether it can crash a node at a file-system call.
     pub(super) fn can_strike_calls(cx: &Context<'_>) -> bool {
-        cx.cluster.disks().next().is_some() && can_crash(cx)
+        cx.cluster.disks().are_simulated() && can_crash(cx)
     }
 
     /// Returns an allowed absence, if possible one that closes no connections and so shows the true failover time.
@@ -112,7 +112,7 @@ impl Walker {
     }
 
     pub(super) fn present(&self, cx: &Context<'_>) -> Vec<NodeId> {
-        let lost = cx.cluster.lost();
+        let lost = cx.cluster.supervisor().lost();
         let mut nodes = cx.others(&self.away());
         nodes.retain(|node| cx.is_up(*node) && !lost.contains(node));
         nodes
@@ -495,7 +495,7 @@ fn can_crash(cx: &Context<'_>) -> bool {
 
 /// Chooses the events at which a step strikes: mostly file-system calls, and otherwise log lines and connections.
 fn choose_events(cx: &Context<'_>, verb: &Verb, lag: Lag, rng: &mut Pcg64Mcg) -> Filter {
-    let memory = cx.cluster.hub.memory();
+    let memory = cx.cluster.hub().memory();
     let is_about_files = lag >= Lag::Conflict || matches!(verb, Verb::Watch | Verb::Action(_));
     if Walker::can_strike_calls(cx) && rng.random_bool(if is_about_files { 0.9 } else { 0.75 }) {
         let purpose = match verb {

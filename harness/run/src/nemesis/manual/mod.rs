@@ -310,7 +310,8 @@ impl<'a> ManualFaults<'a> {
 
     /// Returns the transfer of the last group to the first candidate that does not lead it.
     fn transfer(&self, candidates: &[NodeId]) -> anyhow::Result<Action> {
-        let (group, (_, leader)) = leaders(&self.cluster.views()).pop_last().context("no node leads")?;
+        let (group, (_, leader)) =
+            leaders(&self.cluster.membership().views()).pop_last().context("no node leads")?;
         match candidates.iter().find(|node| **node != leader) {
             Some(&to) => Ok(Action::Transfer { group, to }),
             None => bail!("{leader} leads already"),
@@ -409,7 +410,9 @@ impl<'a> ManualFaults<'a> {
         let mut nodes = record.nodes().iter().copied();
         match record.kind().effect() {
             Effect::Down => !nodes.any(|node| self.is_down(node)),
-            Effect::Paused => !nodes.any(|node| matches!(self.cluster.state(node), NodeState::Paused { .. })),
+            Effect::Paused => {
+                !nodes.any(|node| matches!(self.cluster.processes().state(node), NodeState::Paused { .. }))
+            }
             Effect::Degraded | Effect::Links | Effect::HeldSyncs => false,
         }
     }
@@ -474,7 +477,7 @@ impl<'a> ManualFaults<'a> {
     }
 
     fn is_down(&self, node: NodeId) -> bool {
-        matches!(self.cluster.state(node), NodeState::Down | NodeState::Crashed { .. })
+        matches!(self.cluster.processes().state(node), NodeState::Down | NodeState::Crashed { .. })
     }
 
     fn now_ms(&self) -> u64 {

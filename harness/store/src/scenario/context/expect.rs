@@ -170,7 +170,7 @@ impl Testbed<'_> {
     pub(crate) fn count_applied(&mut self, key: &str, word: &str) -> Step<usize> {
         let mut have = 0;
         for node in self.nodes() {
-            let is_up = matches!(self.cluster.state(node), NodeState::Up { .. });
+            let is_up = matches!(self.cluster.processes().state(node), NodeState::Up { .. });
             if is_up && self.read_local(node, key)?.is_some_and(|value| value.contains(word)) {
                 have += 1;
             }

@@ -158,7 +158,7 @@ impl Testbed<'_> {
 
     /// The running nodes.
     pub(crate) fn up(&self) -> Vec<NodeId> {
-        let states = self.cluster.states().into_iter();
+        let states = self.cluster.processes().states().into_iter();
         states.filter(|(_, state)| matches!(state, NodeState::Up { .. })).map(|(node, _)| node).collect()
     }
 

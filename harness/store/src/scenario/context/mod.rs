@@ -156,7 +156,7 @@ impl Testbed<'_> {
             return Halt::violation(broken.clone());
         }
         // The session reports the crash when it stops the cluster.
-        if !self.cluster.crashed().is_empty() {
+        if !self.cluster.processes().crashed().is_empty() {
             return Err(Halt::Stopped);
         }
         if self.began.elapsed() > TIME_MAX {

@@ -44,7 +44,7 @@ impl<'a> Monitor<'a> {
 
     /// Fetches the status of each running node, and checks the invariants.
     pub(crate) fn poll(&self) -> BTreeMap<NodeId, NodeView> {
-        let states = self.cluster.states();
+        let states = self.cluster.processes().states();
         let up = states.into_iter().filter(|(_, state)| matches!(state, NodeState::Up { .. }));
         let addresses: Vec<_> = up.filter_map(|(node, _)| Some((node, self.lab.direct(node)?))).collect();
         let system = self.cluster.system();

@@ -13,14 +13,16 @@ use ordeal_base::text::printable;
 use ordeal_base::threads::Lock;
 use ordeal_system::System;
 
-use super::Cluster;
-use super::external::RETRY_PAUSE;
-use super::lifecycle::lifecycle_of;
-use super::process::Process;
+use super::RETRY_PAUSE;
+use crate::process::Process;
+
+/// The steps after the latest start of a node.
+#[derive(Default)]
+pub(super) struct AfterStart(Mutex<Arc<Mutex<Progress>>>);
 
 /// How far the steps of one start have come.
 #[derive(Default, PartialEq, Eq)]
-pub(super) enum Progress {
+enum Progress {
     Running,
     /// The last attempt of a step has failed with this error.
     Retrying(String),
@@ -29,51 +31,43 @@ pub(super) enum Progress {
 }
 
 struct Steps {
-    node: NodeId,
     system: Arc<dyn System>,
     process: Arc<Process>,
     /// The next start drops it.
     progress: Weak<Mutex<Progress>>,
 }
 
-impl Cluster {
+impl AfterStart {
     /// Begins the steps of a node that has just been spawned, if it has any.
-    pub(super) fn begin_after_start(&self, node: NodeId) -> anyhow::Result<()> {
-        if !self.lifecycle().has_after_start(node) {
+    pub(super) fn begin(&self, system: &Arc<dyn System>, process: &Arc<Process>) -> anyhow::Result<()> {
+        if !system.external().is_some_and(|system| system.has_after_start(process.node())) {
             return Ok(());
         }
-        let slot = self.slot(node)?;
         let progress = Arc::new(Mutex::new(Progress::Running));
         let steps = Steps {
-            node,
-            system: Arc::clone(&self.system),
-            process: Arc::clone(&slot.process),
+            system: Arc::clone(system),
+            process: Arc::clone(process),
             progress: Arc::downgrade(&progress),
         };
-        *slot.after_start.locked() = progress;
-        slot.process.thread("after start", move || steps.run())
+        *self.0.locked() = progress;
+        process.thread("after start", move || steps.run())
     }
 
-    /// Checks that every node that has not crashed has completed its steps.
-    pub(super) fn check_after_start(&self) -> anyhow::Result<()> {
-        for (&node, slot) in &self.slots {
-            if self.has_crashed(node) {
-                continue;
-            }
-            match &*slot.after_start.locked().locked() {
-                Progress::Running => bail!("{node}: an [[after_start]] step is still running"),
-                Progress::Retrying(error) => bail!("{node}: {error}"),
-                Progress::Done => {}
-            }
+    /// Checks that the node has completed its steps.
+    pub(super) fn check(&self, node: NodeId) -> anyhow::Result<()> {
+        match &*self.0.locked().locked() {
+            Progress::Running => bail!("{node}: an [[after_start]] step is still running"),
+            Progress::Retrying(error) => bail!("{node}: {error}"),
+            Progress::Done => Ok(()),
         }
-        Ok(())
     }
 }
 
 impl Steps {
     fn run(&self) {
         let on_failure = |error| self.pause_after(&error);
-        if lifecycle_of(&*self.system).run_after_start(self.node, &on_failure).is_continue() {
+        let system = self.system.external().expect("only a system file has steps");
+        if system.run_after_start(self.process.node(), &on_failure).is_continue() {
             self.report(Progress::Done, "has completed its [[after_start]] steps");
         }
     }

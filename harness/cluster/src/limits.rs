@@ -2,6 +2,7 @@
 //! of descriptors while it starts.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, ensure};
 use ordeal_base::node_id::NodeId;
@@ -10,36 +11,67 @@ use ordeal_lab::limits::ResourceLimit;
 use ordeal_lab::procfs::status_field;
 use rustix::process::{Pid, Rlimit, prlimit};
 
-use super::Verification;
 use crate::active_limit::{ActiveLimit, Limited, Throttle};
+use crate::disks::NodeDisks;
+use crate::environment::Environment;
+use crate::per_node::PerNode;
 use crate::process::{ExitAllowance, Process};
-use crate::running::KILL_TIME_MAX;
-use crate::{Cluster, NodeState, describe_state};
+use crate::processes::{KILL_TIME_MAX, Processes};
+use crate::{NodeState, Supervisor, Verification, describe_state};
 
-impl Cluster {
-    pub fn set_resource_limit(&self, node: NodeId, resource_limit: ResourceLimit) -> Verification {
-        let slot = self.slot(node)?;
-        let mut active_limit = slot.active_limit.locked();
+/// The resource limits that are in force. A node's entry is locked before its actions.
+pub(crate) struct Limits {
+    env: Arc<Environment>,
+    processes: Arc<Processes>,
+    disks: Arc<NodeDisks>,
+    active: PerNode<Mutex<Option<ActiveLimit>>>,
+}
+
+impl Limits {
+    pub(crate) fn new(env: Arc<Environment>, processes: Arc<Processes>, disks: Arc<NodeDisks>) -> Limits {
+        Limits { env, processes, disks, active: PerNode::new() }
+    }
+
+    pub(crate) fn add(&self, node: NodeId) {
+        self.active.insert(node, Mutex::default());
+    }
+
+    pub(crate) fn remove(&self, node: NodeId) {
+        self.active.remove(node);
+    }
+
+    pub(crate) fn is_limited(&self, node: NodeId) -> bool {
+        self.active.known(node).locked().is_some()
+    }
+
+    /// Forgets the limit of a node that is about to exit. That ends CPU throttling.
+    pub(crate) fn forget(&self, node: NodeId) {
+        drop(self.active.known(node).locked().take());
+    }
+
+    pub(crate) fn set(&self, node: NodeId, resource_limit: ResourceLimit) -> Verification {
+        let process = self.processes.get(node)?;
+        let active = self.active.get(node)?;
+        let mut active_limit = active.locked();
         ensure!(active_limit.is_none(), "it is already limited");
         // A thread that waits for its disk does not stop.
-        self.hold_sync(node, None);
+        self.disks.hold_sync(node, None);
         match resource_limit {
             ResourceLimit::Cpu { percent } => {
                 ensure!((1..100).contains(&percent), "invalid CPU share {percent} %");
-                let pid = slot.process.running_pid()?;
-                let (throttle, verification) = Throttle::start(&slot.process, &slot.action_lock, percent)?;
-
-                let applied = (self.clock)();
+                let pid = process.running_pid()?;
+                let (throttle, verification) = Throttle::start(&process, percent)?;
+                let applied = self.env.now_ns();
                 let proof = verification.recv().context("the throttling thread has exited")??;
                 *active_limit = Some(ActiveLimit::Time(throttle));
                 Ok((applied, format!("pid {pid}: {proof} for {} % of the time", 100 - percent)))
             }
             ResourceLimit::Files { more } => {
-                let _guard = slot.action_lock.locked();
-                let pid = slot.process.running_pid()?;
+                let _guard = process.lock_actions();
+                let pid = process.running_pid()?;
                 // Any server needs some descriptors to start.
-                if !self.capabilities.survives_descriptor_limit || self.hub.is_starting(node) {
-                    slot.process.allow_exit(ExitAllowance::Resources);
+                if !self.env.capabilities.survives_descriptor_limit || self.env.hub.is_starting(node) {
+                    process.allow_exit(ExitAllowance::Resources);
                 }
                 // The limit applies to descriptor numbers, so it must leave `more` gaps below it.
                 let limit_for = |pid| {
@@ -48,28 +80,30 @@ impl Cluster {
                     free.nth(more as usize).context("a free descriptor")
                 };
                 let open = descriptors(pid)?.len();
-                let (limited, limit) = lower_all(&slot.process, pid, Limited::Files, limit_for)?;
+                let (limited, limit) = lower_all(&process, pid, Limited::Files, limit_for)?;
                 *active_limit = Some(limited);
                 let proof = format!("pid {pid} has {open} descriptors open, and gets none from {limit} on");
-                Ok(((self.clock)(), proof))
+                Ok((self.env.now_ns(), proof))
             }
             ResourceLimit::Memory { more_mb } => {
-                let _guard = slot.action_lock.locked();
-                let pid = slot.process.running_pid()?;
-                slot.process.allow_exit(ExitAllowance::Resources);
+                let _guard = process.lock_actions();
+                let pid = process.running_pid()?;
+                process.allow_exit(ExitAllowance::Resources);
                 let has = address_space(pid)?;
                 let limit_for = |pid| Ok(address_space(pid)? + (u64::from(more_mb) << 20));
-                *active_limit = Some(lower_all(&slot.process, pid, Limited::Memory, limit_for)?.0);
+                *active_limit = Some(lower_all(&process, pid, Limited::Memory, limit_for)?.0);
                 let proof =
                     format!("pid {pid} has {} MB of address space, and gets {more_mb} more", has >> 20);
-                Ok(((self.clock)(), proof))
+                Ok((self.env.now_ns(), proof))
             }
         }
     }
 
-    pub fn clear_resource_limit(&self, node: NodeId) -> Verification {
-        let slot = self.slot(node)?;
-        let active_limit = slot.active_limit.locked().take();
+    /// Lifts the limit, and has the node restarted if it exited because of it.
+    pub(crate) fn clear(&self, node: NodeId, supervisor: &Supervisor) -> Verification {
+        let process = self.processes.get(node)?;
+        let active = self.active.get(node)?;
+        let active_limit = active.locked().take();
         let limited = match active_limit.context("it is not limited")? {
             // The thread takes the node's lock, so it must end before we do.
             ActiveLimit::Time(throttle) => {
@@ -78,31 +112,31 @@ impl Cluster {
             }
             ActiveLimit::Limited { resource_kind, main, before } => Some((resource_kind, main, before)),
         };
-        let _guard = slot.action_lock.locked();
-        let applied = (self.clock)();
+        let _guard = process.lock_actions();
+        let applied = self.env.now_ns();
         if limited.is_some() {
-            slot.process.withdraw_allowance(ExitAllowance::Resources);
-            if slot.process.has_failed_stop() {
-                return self.start_again(node);
+            process.withdraw_allowance(ExitAllowance::Resources);
+            if process.has_failed_stop() {
+                return supervisor.restart(&process);
             }
         }
-        let proof = match (slot.process.state(), limited) {
+        let proof = match (process.state(), limited) {
             // A node that has restarted since has its original limits.
             (NodeState::Up { pid } | NodeState::Paused { pid }, Some((resource_kind, main, before)))
                 if pid == main =>
             {
-                for member in slot.process.pids() {
+                for member in process.pids() {
                     // A process that was forked during the fault has inherited the lower limit.
                     let restored =
                         set_limit(member, resource_kind, *before.get(&member).unwrap_or(&before[&main]));
-                    let is_exiting = || slot.process.wait_for_end(KILL_TIME_MAX).is_some();
+                    let is_exiting = || process.wait_for_end(KILL_TIME_MAX).is_some();
                     if member == main && restored.is_err() && !is_exiting() {
                         restored?;
                     }
                 }
                 format!("pid {pid} has its limits as before")
             }
-            (NodeState::Up { pid }, None) => format!("pid {pid}: {}", slot.process.verify_running()?),
+            (NodeState::Up { pid }, None) => format!("pid {pid}: {}", process.verify_running()?),
             (state, _) => format!("the limit is lifted; {}", describe_state(&state)),
         };
         Ok((applied, proof))

@@ -1,18 +1,23 @@
-//! Membership changes, leadership transfers and shard migrations, which need a quorum.
+//! The status that the nodes report, and membership changes, leadership transfers and shard migrations.
 //!
-//! Each action is one idempotent attempt with a timeout, and may fail while other faults are active. The
-//! evidence is the status of the nodes, never the reply to the request.
+//! A change needs a quorum. Each is one idempotent attempt with a timeout, and may fail while other faults are
+//! active. The evidence is the status of the nodes, never the reply to the request.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use ordeal_base::node_id::NodeId;
-use ordeal_system::{ClusterAdmin, Contact, GroupView, Moving, NodeView, forget_own_groups, leaders};
+use ordeal_base::threads::concurrently;
+use ordeal_system::{ClusterAdmin, Contact, Gauge, GroupView, Moving, NodeView, forget_own_groups, leaders};
 
-use super::Verification;
-use crate::Cluster;
+use crate::environment::Environment;
+use crate::{Network, NodeState, Processes, Verification};
 
+/// The timeout of a status request.
+const VIEW_TIMEOUT: Duration = Duration::from_millis(300);
 /// The timeout for one change of one group: 20 times what a healthy cluster needs.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long followers may take to learn of a change.
@@ -20,13 +25,63 @@ const VISIBLE_TIME_MAX: Duration = Duration::from_millis(500);
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-impl Cluster {
-    pub fn add(&self, node: NodeId) -> Verification {
-        let address = self.lab.members().get(&node).cloned();
+/// A client of the system's status and admin APIs. The nodes themselves hold the membership.
+pub struct Membership {
+    env: Arc<Environment>,
+    processes: Arc<Processes>,
+    network: Arc<Network>,
+}
+
+impl Membership {
+    /// Returns the status of each running node that answers promptly, including spares.
+    #[must_use]
+    pub fn views(&self) -> BTreeMap<NodeId, NodeView> {
+        let is_up = |node: &NodeId| matches!(self.processes.state(*node), NodeState::Up { .. });
+        let running = self.processes.all().into_keys().filter(is_up);
+        let places: Vec<_> = running.filter_map(|node| Some((node, self.env.address(node)?))).collect();
+        let ask =
+            |(node, address)| anyhow::Ok(self.view(node, address, VIEW_TIMEOUT).map(|view| (node, view)));
+        concurrently(places, ask).into_iter().flatten().flatten().collect()
+    }
+
+    /// Probes one node.
+    pub fn view(&self, node: NodeId, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
+        let view = self.env.system.view(address, timeout)?;
+        self.env.hub.probed(node, view.data().any(|group| group.leads));
+        Some(view)
+    }
+
+    /// Reads a gauge of a running node, if the system has it.
+    pub fn gauge(&self, node: NodeId, gauge: Gauge) -> Option<u64> {
+        let process = self.processes.get(node).ok()?;
+        matches!(process.state(), NodeState::Up { .. })
+            .then(|| self.env.system.gauge(node, gauge, &|| process.output()))?
+    }
+
+    /// Returns the node that claims to lead `group` in the highest term.
+    #[must_use]
+    pub fn leader(&self, group: u32) -> Option<NodeId> {
+        leaders(&self.views()).get(&group).map(|&(_, node)| node)
+    }
+
+    /// Starts a shard migration without waiting for it.
+    ///
+    /// # Errors
+    /// If the controller has no quorum, or no other group can take the shard.
+    pub fn open_move(&self, shard: u32, steps: u32) -> anyhow::Result<Moving> {
+        Ok(self.admin()?.open_move(&self.contact(), shard, steps)?)
+    }
+
+    pub(crate) fn new(env: Arc<Environment>, processes: Arc<Processes>, network: Arc<Network>) -> Membership {
+        Membership { env, processes, network }
+    }
+
+    pub(crate) fn add(&self, node: NodeId) -> Verification {
+        let address = self.env.lab.members().get(&node).cloned();
         let address = address.with_context(|| format!("{node} is not in this cluster"))?;
         self.in_all_groups(|admin, contact, group| admin.add(contact, group, node, &address))?;
         let votes = |group: &GroupView| group.voters.contains(&node) && !group.changing;
-        let applied = (self.clock)();
+        let applied = self.env.now_ns();
         self.seen(|views| {
             let proof = by_leaders(views, |group| {
                 ensure!(votes(group), "{node} does not vote");
@@ -38,9 +93,9 @@ impl Cluster {
         })
     }
 
-    pub fn remove(&self, node: NodeId) -> Verification {
+    pub(crate) fn remove(&self, node: NodeId) -> Verification {
         self.in_all_groups(|admin, contact, group| admin.remove(contact, group, node))?;
-        let applied = (self.clock)();
+        let applied = self.env.now_ns();
         self.seen(|views| {
             let proof = by_leaders(views, |group| {
                 ensure!(!group.changing && !group.voters.contains(&node), "{node} votes");
@@ -51,14 +106,14 @@ impl Cluster {
         })
     }
 
-    pub fn transfer(&self, group: u32, to: NodeId) -> Verification {
+    pub(crate) fn transfer(&self, group: u32, to: NodeId) -> Verification {
         let leader = |views: &BTreeMap<NodeId, NodeView>| {
             leaders(views).get(&group).copied().with_context(|| format!("no node claims to lead g{group}"))
         };
         let (term, from) = leader(&self.views())?;
         ensure!(from != to, "{to} leads g{group} already");
         self.admin()?.transfer(&self.contact(), group, to).map_err(anyhow::Error::msg)?;
-        let applied = (self.clock)();
+        let applied = self.env.now_ns();
         self.seen(|views| {
             let (new_term, leads) = leader(views)?;
             ensure!(
@@ -69,42 +124,34 @@ impl Cluster {
         })
     }
 
-    pub fn move_shard(&self, shard: u32, steps: u32) -> Verification {
+    pub(crate) fn move_shard(&self, shard: u32, steps: u32) -> Verification {
         let proof = self.admin()?.move_shard(&self.contact(), shard, steps)?;
-        Ok(((self.clock)(), proof))
-    }
-
-    /// Starts a shard migration without waiting for it.
-    ///
-    /// # Errors
-    /// If the controller has no quorum, or no other group can take the shard.
-    pub fn open_move(&self, shard: u32, steps: u32) -> anyhow::Result<Moving> {
-        Ok(self.admin()?.open_move(&self.contact(), shard, steps)?)
+        Ok((self.env.now_ns(), proof))
     }
 
     /// Makes one request of the admin API, whose reply is the evidence.
-    pub(super) fn reconfigure(
+    pub(crate) fn reconfigure(
         &self,
         change: impl FnOnce(&dyn ClusterAdmin, &Contact) -> Result<String, String>,
     ) -> Verification {
         let proof = change(self.admin()?, &self.contact()).map_err(anyhow::Error::msg)?;
-        Ok(((self.clock)(), proof))
+        Ok((self.env.now_ns(), proof))
     }
 
     fn views_of_shared_groups(&self) -> BTreeMap<NodeId, NodeView> {
         let mut views = self.views();
-        for &spare in &self.config.spares {
+        for &spare in &self.env.spares {
             forget_own_groups(&mut views, spare);
         }
         views
     }
 
     fn admin(&self) -> anyhow::Result<&dyn ClusterAdmin> {
-        self.system.admin().with_context(|| format!("{} has no admin API", self.system.name()))
+        self.env.system.admin().with_context(|| format!("{} has no admin API", self.env.system.name()))
     }
 
     fn contact(&self) -> Contact {
-        Contact { members: self.addresses(), deadline: CHANGE_TIME_MAX }
+        Contact { members: self.network.addresses(), deadline: CHANGE_TIME_MAX }
     }
 
     fn in_all_groups(

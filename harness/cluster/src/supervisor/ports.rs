@@ -8,11 +8,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use ordeal_base::node_id::NodeId;
-use ordeal_base::threads::Lock;
-use ordeal_system::ExternalSystem;
+use ordeal_output::waits::Waits;
+use ordeal_system::{ExternalSystem, NodeRole};
 
-use super::Cluster;
-use super::external::READY_INTERVAL;
+use super::READY_INTERVAL;
+use crate::environment::Environment;
 
 /// How long a node gets to open its first port.
 const FIRST_PORT_TIME: Duration = Duration::from_secs(20);
@@ -26,7 +26,7 @@ pub(super) struct ClosedPorts {
     /// The time at the end of the start that was spent only on them. It says nothing about how long a node takes.
     pub(super) wasted: Duration,
     /// The roles that get requests at an inherited port on which they do not listen.
-    roles: Vec<String>,
+    pub(super) roles: Vec<String>,
 }
 
 /// The wait for the ports of a node that has just been started.
@@ -49,9 +49,14 @@ impl PortWait {
     }
 
     /// Returns what the start still waits for, or `None` once all ports are open or their time is up.
-    pub(super) fn poll(&mut self, cluster: &Cluster, system: &ExternalSystem) -> Option<String> {
+    pub(super) fn poll(
+        &mut self,
+        env: &Environment,
+        system: &ExternalSystem,
+        waits: &Waits,
+    ) -> Option<String> {
         let before = self.closed.len();
-        self.closed.retain(|&port| !cluster.accepts(self.node, port));
+        self.closed.retain(|&port| !accepts(env, self.node, port));
         if self.closed.len() < before {
             self.progress = Instant::now();
         }
@@ -66,7 +71,7 @@ impl PortWait {
         if self.since.elapsed() < limit {
             return Some(format!("{label} to open {ports}"));
         }
-        cluster.waits.note(&format!(
+        waits.note(&format!(
             "note: {label} did not open {ports} within {limit:?}, and counts as ready\n\
              hint: give it a health check or a `ready` probe, which replaces this wait"
         ));
@@ -74,23 +79,24 @@ impl PortWait {
     }
 }
 
-impl Cluster {
-    /// Returns the roles that inherit the port named `client`, and that did not open it.
-    pub fn roles_without_client_port(&self) -> Vec<String> {
-        self.closed_ports.locked().roles.clone()
-    }
-
+impl ClosedPorts {
     /// Waits until some node of each role that inherits the client port listens on it, and notes the other roles.
-    pub(super) fn await_inherited_ports(&self, system: &ExternalSystem, give_up: &dyn Fn() -> bool) {
-        let mut roles = self.roles().to_vec();
+    pub(super) fn await_inherited(
+        &mut self,
+        mut roles: Vec<NodeRole>,
+        env: &Environment,
+        system: &ExternalSystem,
+        waits: &Waits,
+        give_up: &dyn Fn() -> bool,
+    ) {
         let port_of = |nodes: &[NodeId]| system.inherited_client_port(*nodes.first()?);
         let limit = FURTHER_PORT_TIME.min(system.start_timeout() / 2);
         let since = Instant::now();
-        let wait = self.waits.begin("the client port");
+        let wait = waits.begin("the client port");
         loop {
             roles.retain(|role| {
                 port_of(&role.nodes)
-                    .is_some_and(|port| !role.nodes.iter().any(|&node| self.accepts(node, port)))
+                    .is_some_and(|port| !role.nodes.iter().any(|&node| accepts(env, node, port)))
             });
             let Some(first) = roles.first().filter(|_| !give_up()) else { return };
             if since.elapsed() >= limit {
@@ -99,24 +105,23 @@ impl Cluster {
             wait.set(&format!("the role {} to open the client port", first.name));
             std::thread::sleep(READY_INTERVAL);
         }
-        let mut closed = self.closed_ports.locked();
-        closed.wasted += limit;
+        self.wasted += limit;
         for role in roles {
             let port = port_of(&role.nodes).expect("the others have been removed");
-            self.waits.note(&format!(
+            waits.note(&format!(
                 "warning: the role {} inherits the client port {port} and does not listen on it, so its share of the \
                  requests will fail\nhint: if it serves no clients, give it `ports = {{}}`",
                 role.name
             ));
-            closed.roles.push(role.name);
+            self.roles.push(role.name);
         }
     }
+}
 
-    fn accepts(&self, node: NodeId, port: u16) -> bool {
-        self.address(node).is_some_and(|address| {
-            TcpStream::connect_timeout(&SocketAddr::new(address.ip(), port), CONNECT_TIMEOUT).is_ok()
-        })
-    }
+fn accepts(env: &Environment, node: NodeId, port: u16) -> bool {
+    env.address(node).is_some_and(|address| {
+        TcpStream::connect_timeout(&SocketAddr::new(address.ip(), port), CONNECT_TIMEOUT).is_ok()
+    })
 }
 
 fn describe(ports: &BTreeSet<u16>) -> String {
