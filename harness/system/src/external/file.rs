@@ -290,10 +290,8 @@ pub struct SetError {
 impl SystemFile {
     /// Parses a file and checks the rules that span several keys. `text` was translated from `source`, if that differs.
     pub(super) fn parse(text: &str, source: &str) -> anyhow::Result<SystemFile> {
-        // TOML keeps the line ends of a string that spans lines, and a shell takes a carriage return for part of a word.
-        let unix_text = text.replace("\r\n", "\n");
-        let mut file: SystemFile = toml::from_str(&unix_text).map_err(|error| {
-            let before = error.span().and_then(|span| unix_text.get(..span.start)).unwrap_or_default();
+        let mut file: SystemFile = toml::from_str(text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             let message = super::printable(error.message().trim());
             match text == source {
                 true => anyhow::anyhow!("line {}: {message}", before.matches('\n').count() + 1),
@@ -338,7 +336,7 @@ impl SystemFile {
 
     /// Returns the file as a table, with the current values of its parameters, and then those of `assignments`.
     pub(super) fn table_with(&self, assignments: &[String]) -> anyhow::Result<toml::Table> {
-        let mut table: toml::Table = self.stored.replace("\r\n", "\n").parse()?;
+        let mut table: toml::Table = self.stored.parse()?;
         let mut parameters =
             toml::Table::from_iter(self.parameters.iter().map(|(name, it)| (name.clone(), it.declaration())));
         for (name, value) in assignments.iter().filter_map(|assignment| assignment.split_once('=')) {

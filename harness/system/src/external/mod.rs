@@ -706,14 +706,14 @@ fn with_secrets(text: String) -> String {
 /// Reads a file, or the system file in a directory. Returns its text, and its path without links.
 fn read(path: &Path) -> anyhow::Result<(String, PathBuf)> {
     let path = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() }.canonicalize()?;
-    Ok((read_text(&path)?, path))
+    // TOML keeps the line ends of a string that spans lines, and a shell takes a carriage return for part of a word.
+    Ok((read_text(&path)?.replace("\r\n", "\n"), path))
 }
 
 fn read_text(path: &Path) -> anyhow::Result<String> {
     let meta = path.metadata()?;
     ensure!(meta.is_file() && meta.len() <= FILE_BYTES_MAX, "expected a regular file of at most 1 MiB");
-    let text = String::from_utf8(fs::read(path)?).ok().context("the file must be encoded as UTF-8")?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    ordeal_history::text::decode(&fs::read(path)?).ok().context("the file must be encoded as UTF-8 or UTF-16")
 }
 
 /// Gives a mistake in a file its context, and a hint unless it has one.

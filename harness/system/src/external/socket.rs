@@ -1,7 +1,8 @@
 //! A TCP connection whose reads share one deadline, and a minimal HTTP/1.1 exchange on top of it.
 //!
 //! General HTTP clients pool connections and resend requests. A test client must know whether a request was
-//! sent and must never send it twice.
+//! sent and must never send it twice. It also needs one deadline for a whole exchange, on the same socket type as the
+//! clients of the other protocols. The exchange is therefore written by hand.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -160,9 +160,7 @@ impl ExternalSystem {
 
     pub(super) fn render_files(&self, place: &Place) -> anyhow::Result<Vec<(String, String)>> {
         let scope = self.node_scope(place)?;
-        // A file that was saved on Windows must not pass its line endings on to the server.
-        let render =
-            |(name, text): (&String, &String)| Ok((name.clone(), scope.render(&text.replace("\r\n", "\n"))?));
+        let render = |(name, text): (&String, &String)| Ok((name.clone(), scope.render(text)?));
         self.file_of(place.node).files.iter().map(render).collect()
     }
 

@@ -160,8 +160,9 @@ pub(super) fn encode(id: u64, op: &Op) -> anyhow::Result<Json> {
 }
 
 pub(super) fn decode(line: &str, id: u64, op: &Op) -> anyhow::Result<Completion> {
-    let mut reply: Json =
-        serde_json::from_str(line.trim_start_matches('\u{feff}')).context("it is not JSON")?;
+    // Some runtimes begin their output with a byte-order mark.
+    let line = ordeal_history::text::decode(line.as_bytes())?;
+    let mut reply: Json = serde_json::from_str(&line).context("it is not JSON")?;
     ensure!(reply["id"] == id, "`id` must be {id}");
     let result = reply.get_mut("value").map(Json::take);
     let reason = || match &reply["error"] {

@@ -236,3 +236,27 @@ services:
     assert_eq!(Vec::from_iter(table["role"][0]["after"].as_table().unwrap().keys()), ["db"]);
     assert_eq!(system.summary().description, "a compose file; capabilities not added: MKNOD, NET_RAW");
 }
+
+#[test]
+fn a_file_that_was_saved_on_windows_loads_like_a_clean_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let redis = include_str!("../presets/redis.toml");
+    let compose = "services:\n  db:\n    image: ${IMAGE}\n    command: |\n      serve\n      forever\n";
+    let projects = [vec![("system.toml", redis)], vec![("compose.yaml", compose), (".env", "IMAGE=db\n")]];
+    for files in projects {
+        let load = |encode: &dyn Fn(&str) -> Vec<u8>| {
+            for (name, text) in &files {
+                std::fs::write(dir.path().join(name), encode(text)).unwrap();
+            }
+            let system = ExternalSystem::load(dir.path().join(files[0].0).to_str().unwrap(), &[]);
+            system.map(|system| system.file.stored).map_err(|error| format!("{error:#}"))
+        };
+        let windows = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let clean = load(&|text| text.into()).unwrap();
+        assert_eq!(load(&|text| windows(text).into()).unwrap(), clean);
+        let utf16 = load(&|text| windows(text).encode_utf16().flat_map(u16::to_le_bytes).collect());
+        assert_eq!(utf16.unwrap(), clean);
+        let latin1 = load(&|text| [text.as_bytes(), b"# caf\xe9"].concat()).unwrap_err();
+        assert!(latin1.contains("must be encoded as UTF-8"), "{latin1}");
+    }
+}
