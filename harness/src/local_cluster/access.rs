@@ -22,7 +22,9 @@ use ordeal_output::progress::say;
 use ordeal_system::external::FILE_NAME;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
-use super::{control, dir_flag, forward, is_default_dir, ports, print, quote, socket_path, status};
+use super::{
+    control, dir_flag, forward, is_default_dir, ports, print, quote, replace_file, socket_path, status,
+};
 
 /// Holds the last default address of the gateway, which the next start tries first.
 const HTTP_ADDRESS: &str = "http-address";
@@ -159,10 +161,7 @@ pub(super) fn forget_addresses_of_original(dir: &Path, ports: &str) -> anyhow::R
         }
     }
     // A new file each time, so that an older one that is written over it does not match.
-    let temp_path = path.with_extension("new");
-    File::create(&temp_path)
-        .and_then(|mut file| file.write_all(fingerprint(file.metadata()?).as_bytes()))
-        .and_then(|()| std::fs::rename(&temp_path, &path))
+    replace_file(&path, |file| file.write_all(fingerprint(file.metadata()?).as_bytes()))
         .with_context(|| format!("write {}", path.display()))
 }
 

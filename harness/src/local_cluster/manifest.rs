@@ -1,5 +1,6 @@
 //! `cluster.json`, with the id, the layout and the nodes of a local cluster.
 
+use std::io::Write;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
@@ -9,7 +10,7 @@ use ordeal_output::progress::say;
 use ordeal_plan::Options;
 use serde::{Deserialize, Serialize};
 
-use super::{UpArgs, WRITABLE};
+use super::{UpArgs, WRITABLE, replace_file};
 
 /// The largest cluster. Its controller's group has room for one more, so that it can replace a node.
 pub(super) const NODES_MAX: u32 = 16;
@@ -85,11 +86,8 @@ impl ClusterManifest {
     /// Replaces the file atomically, because it alone holds the cluster's id.
     pub(super) fn write(&self, dir: &Path) -> anyhow::Result<()> {
         let path = dir.join(ClusterManifest::FILE);
-        let temp_path = path.with_extension("new");
         let text = serde_json::to_string_pretty(self)? + "\n";
-        std::fs::write(&temp_path, text)
-            .and_then(|()| std::fs::File::open(&temp_path)?.sync_all())
-            .and_then(|()| std::fs::rename(&temp_path, &path))
+        replace_file(&path, |file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
             .and_then(|()| std::fs::File::open(dir)?.sync_all())
             .with_context(|| format!("write {}\n{WRITABLE}", path.display()))
     }

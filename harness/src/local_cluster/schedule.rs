@@ -1,5 +1,6 @@
 //! The file with the faults that were given by hand, as a schedule for `ordeal run`.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use ordeal_system::external::FILE_NAME;
 use ordeal_system::{ExternalSystem, System};
 
 use super::control::{self, Request};
-use super::dir_flag;
+use super::{dir_flag, replace_file};
 
 const FILE: &str = "faults.schedule";
 
@@ -47,9 +48,8 @@ impl ScheduleFile {
         let Some(end_ms) = faults.iter().map(Entry::until_ms).max() else { return Ok(()) };
         let time = Some(Duration::from_secs((end_ms + CALM_MS).div_ceil(1_000)));
         let schedule = Schedule { options: Options { time, ..self.options.clone() }, entries: faults };
-        let temporary = self.path.with_added_extension("new");
-        std::fs::write(&temporary, self.names.annotate(&schedule.to_string()))
-            .and_then(|()| std::fs::rename(&temporary, &self.path))
+        let text = self.names.annotate(&schedule.to_string());
+        replace_file(&self.path, |file| file.write_all(text.as_bytes()))
             .with_context(|| format!("write {}", self.path.display()))
     }
 }
