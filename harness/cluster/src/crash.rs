@@ -9,8 +9,6 @@ use ordeal_output::problem::signature::{exit_reason, normalize, panic_site, sign
 use ordeal_output::problem::{LOG_BYTES_MAX, Problem, ProblemKind};
 use ordeal_system::{FatalSignal, stack_trace};
 
-/// The start of the cause of a [`Crash`] that reports corruption.
-pub(super) const CORRUPTION_REPORT: &str = "reports corruption, although no fault damaged its files";
 const SEVERE_LEVELS: [&str; 4] = ["ERROR", "FATAL", "PANIC", "CRITICAL"];
 /// An error that is followed by more lines than this is probably not the reason for an exit.
 const SHUTDOWN_LINES_MAX: usize = 3;
@@ -24,6 +22,7 @@ pub struct Crash {
     pub at: Instant,
     /// The exit code, signal or log line.
     pub cause: String,
+    pub(crate) source: Source,
     pub signal: Option<FatalSignal>,
     /// Whether the exit looks like a clean shutdown on SIGTERM or SIGINT.
     pub is_clean: bool,
@@ -36,12 +35,24 @@ pub struct Crash {
     pub log: Option<String>,
 }
 
+/// Where the cause of a [`Crash`] comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// An exit code, a signal or a timeout, whose text is constant.
+    Exit,
+    /// A line that matches a crash pattern.
+    CrashLine,
+    /// A line that reports corruption.
+    CorruptionLine,
+}
+
 impl Crash {
     pub(super) fn new(node: NodeId, cause: String) -> Crash {
         Crash {
             node,
             at: Instant::now(),
             cause,
+            source: Source::Exit,
             signal: None,
             is_clean: false,
             was_starting: false,
@@ -51,8 +62,12 @@ impl Crash {
         }
     }
 
+    pub(super) fn from_line(node: NodeId, cause: String, source: Source) -> Crash {
+        Crash { source, ..Crash::new(node, cause) }
+    }
+
     pub fn is_corruption(&self) -> bool {
-        self.cause.starts_with(CORRUPTION_REPORT)
+        self.source == Source::CorruptionLine
     }
 
     /// Keeps what matters of the node's output since its start.
@@ -85,7 +100,7 @@ impl Crash {
         let plain = format!("a node exited, {cause}");
         let full = format!("{plain}{}", exit_reason(&self.last_lines));
         // An exit code or a signal is constant, but a log line that matched a pattern has times and ids.
-        if !cause.contains(": ") {
+        if self.source == Source::Exit {
             return problem.with_symptom(&full);
         }
         problem.aliases = vec![signature(problem.cause, &plain), signature(problem.cause, &full)];
@@ -125,23 +140,26 @@ mod tests {
     /// `[[known]]` entries name these signatures.
     #[test]
     fn signatures_are_those_of_earlier_releases() {
-        let signature = |cause: &str, log: &str| {
-            let mut crash = Crash::new(NodeId(2), cause.to_owned());
+        let signature = |source, cause: &str, log: &str| {
+            let mut crash = Crash { source, ..Crash::new(NodeId(2), cause.to_owned()) };
             crash.last_lines = log.lines().map(str::to_owned).collect();
             crash.set_output(log);
             let problem = crash.problem();
             [vec![problem.signature], problem.aliases].concat().join("\n").replace("cluster failure: ", "")
         };
-        assert_eq!(signature("exit code 1", "bye\n"), "a node exited, exit code 1");
+        assert_eq!(signature(Source::Exit, "exit code 1", "bye\n"), "a node exited, exit code 1");
         assert_eq!(
-            signature("exit code 3", "FATAL: no log 7\n"),
+            signature(Source::Exit, "exit code 3", "FATAL: no log 7\n"),
             "a node exited, exit code 3: FATAL: no log #"
         );
         let panic = "thread 'main' panicked at node/src/raft/log.rs:81:9:\nentry 17 is committed\n";
-        assert_eq!(signature("exit code 101", panic), "panic in raft/log.rs: entry # is committed");
+        assert_eq!(
+            signature(Source::Exit, "exit code 101", panic),
+            "panic in raft/log.rs: entry # is committed"
+        );
         let logged = "a node exited, logged: bad 7";
         assert_eq!(
-            signature("logged: bad 7", ""),
+            signature(Source::CrashLine, "logged: bad 7", ""),
             format!("a node exited, logged: bad #\n{logged}\n{logged}")
         );
     }

@@ -24,7 +24,7 @@ use ordeal_lab::router::{Router, Supervisor};
 use ordeal_lab::tracer::{Tracer, has_exited};
 use ordeal_system::{FatalSignal, System};
 
-use super::crash::{CORRUPTION_REPORT, Crash};
+use super::crash::{Crash, Source};
 use super::log::NodeLog;
 use super::log_files::LogFiles;
 use super::proof::{self, Threads};
@@ -113,9 +113,8 @@ struct Incarnation {
     may_refuse: bool,
     /// Whether the node exited because of an injected fault.
     failed_stop: bool,
-    /// The position of its crash among the node's, and whether a crash pattern gave the cause.
+    /// The position of its crash among the node's.
     crash: Option<usize>,
-    matched_pattern: bool,
     /// Whether it was killed because it never became ready.
     hung: bool,
     started: Option<Instant>,
@@ -648,15 +647,17 @@ impl Process {
         if self.system.is_corruption_line(line) {
             let mut life = self.life.locked();
             if std::mem::take(&mut life.has_intact_files) {
-                life.crashes.push(Crash::new(self.node, format!("{CORRUPTION_REPORT}: {}", printable(line))));
+                let cause =
+                    format!("reports corruption, although no fault damaged its files: {}", printable(line));
+                life.crashes.push(Crash::from_line(self.node, cause, Source::CorruptionLine));
             }
         }
         if self.system.is_crash_line(line) {
             let mut life = self.life.locked();
             let is_stopping = life.current.requested_signal == Some(Signal::SIGTERM);
             if !life.is_exit_allowed() && !is_stopping && life.current.crash.is_none() {
-                life.current.matched_pattern = true;
-                life.crash(self.node, &format!("its log matches a crash pattern: {}", printable(line)));
+                let cause = format!("its log matches a crash pattern: {}", printable(line));
+                life.crash(self.node, &cause).source = Source::CrashLine;
             }
         }
         if let Some(signal) = FatalSignal::of_line(line).filter(|signal| !self.accepts(*signal)) {
@@ -718,7 +719,7 @@ impl Process {
             life.exited_after = uptime.filter(|_| life.current.failed_stop).unwrap_or_default();
             life.state = NodeState::Down;
         } else {
-            let Incarnation { crash: logged, matched_pattern, started, .. } = life.current;
+            let Incarnation { crash: logged, started, .. } = life.current;
             // A line from long ago does not explain this exit.
             let logged = logged.filter(|&at| life.crashes[at].at.elapsed() < ATTRIBUTION_WINDOW);
             life.current.crash = logged;
@@ -727,7 +728,7 @@ impl Process {
             (crash.signal, crash.last_lines) = (crash.signal.or(signal), self.log.locked().tail());
             crash.set_output(&self.log.locked().since_start());
             crash.was_starting = was_starting;
-            if !matched_pattern {
+            if crash.source == Source::Exit {
                 crash.cause.clone_from(&cause);
             }
             life.crashed_after.extend(started.map(|at| at.elapsed()));
