@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use ordeal_lab::disk::DiskView;
 
@@ -44,7 +44,7 @@ impl LogFiles {
     /// `paths` are absolute, and their last component may contain `*`.
     pub(super) fn new(paths: &[PathBuf], disk: Option<DiskView>) -> LogFiles {
         let split = |path: &PathBuf| {
-            let path = normalized(path);
+            let path = path_clean::clean(path);
             Some((path.parent()?.to_owned(), path.file_name()?.to_string_lossy().into_owned()))
         };
         LogFiles { patterns: paths.iter().filter_map(split).collect(), disk, positions: BTreeMap::new() }
@@ -122,17 +122,6 @@ fn list_plain(dir: &Path, pattern: &str) -> Vec<(OsString, u64, u64)> {
     wanted
         .filter_map(|entry| entry.metadata().ok().map(|it| (entry.file_name(), it.ino(), it.len())))
         .collect()
-}
-
-/// Resolves `..` without asking the file system.
-fn normalized(path: &Path) -> PathBuf {
-    path.components().fold(PathBuf::new(), |mut path, component| {
-        match component {
-            Component::ParentDir => _ = path.pop(),
-            component => path.push(component),
-        }
-        path
-    })
 }
 
 #[cfg(test)]

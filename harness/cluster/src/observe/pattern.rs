@@ -4,6 +4,7 @@ use std::fmt;
 
 use ordeal_base::node_id::NodeId;
 use ordeal_lab::disk::call::{CallKind, Side};
+use wildmatch::WildMatchPattern;
 
 /// A kind of event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -85,7 +86,7 @@ impl Pattern {
         let name = text.trim_end_matches('/').rfind('/').map_or(text, |at| &text[at + 1..]);
         match self.kind {
             _ if self.text.is_empty() => true,
-            Kind::Log => contains_in_order(text, self.text.split('*')),
+            Kind::Log => is_glob_match(&format!("*{}*", self.text), text),
             _ => is_glob_match(&self.text, text) || is_glob_match(&self.text, name),
         }
     }
@@ -101,14 +102,8 @@ impl fmt::Display for Pattern {
 
 /// Returns whether a text matches a pattern in which `*` stands for any text.
 pub fn is_glob_match(glob: &str, text: &str) -> bool {
-    let Some((first, rest)) = glob.split_once('*') else { return glob == text };
-    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let inner = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));
-    inner.is_some_and(|inner| contains_in_order(inner, middle.split('*')))
-}
-
-fn contains_in_order<'a>(text: &str, mut pieces: impl Iterator<Item = &'a str>) -> bool {
-    pieces.try_fold(text, |rest, piece| Some(rest.split_once(piece)?.1)).is_some()
+    // A `?` stands for itself, so the wildcard for one character is NUL, which no name contains.
+    WildMatchPattern::<'*', '\0'>::new(glob).matches(text)
 }
 
 /// An event, as a trap sees it.
@@ -141,6 +136,9 @@ mod tests {
             (rename, "a*b*c", "a/x/b.c", true),
             (Kind::Log, "Sending snapshot", "12:00 Sending snapshot 7", true),
             (Kind::Log, "snapshot*Sending", "12:00 Sending snapshot 7", false),
+            (rename, "a?c", "abc", false),
+            (rename, "a?[c]", "a?[c]", true),
+            (Kind::Log, "a*c", "* a * b * c *", true),
             (Kind::Ack, "", "", true),
         ] {
             assert_eq!(
