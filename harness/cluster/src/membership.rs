@@ -54,8 +54,10 @@ impl Membership {
     /// Reads a gauge of a running node, if the system has it.
     pub fn gauge(&self, node: NodeId, gauge: Gauge) -> Option<u64> {
         let process = self.processes.get(node).ok()?;
-        matches!(process.state(), NodeState::Up { .. })
-            .then(|| self.env.system.gauge(node, gauge, &|| process.output()))?
+        if !matches!(process.state(), NodeState::Up { .. }) {
+            return None;
+        }
+        self.env.system.gauge(node, gauge, &|| process.output())
     }
 
     /// Returns the node that claims to lead `group` in the highest term.

@@ -101,7 +101,8 @@ impl Network {
         let others = &all - links;
         let silent = &others - &arrived;
         ensure!(silent.is_empty(), "not cut, but no probe arrives: {}", format_links(&silent));
-        let (cut, open) = (links.len(), others.len());
+        let cut = links.len();
+        let open = others.len();
         let proof = match (cut, open) {
             (0, 0) => "a single node has no links".to_owned(),
             (0, _) => format!("all {open} links answer"),
@@ -150,13 +151,16 @@ impl Network {
             return Err(Unmet("the system does not declare `tolerates_corrupt_packets`").into());
         }
         let _guard = self.changing.locked();
-        let (whole, before, after) =
-            ((before, after), &self.without_resets(before), &self.without_resets(after));
+        let whole = (before, after);
+        let before = &self.without_resets(before);
+        let after = &self.without_resets(after);
         let is_reset =
             |link: &&Link| whole.1.get(link) != after.get(link) && whole.1.get(link) != whole.0.get(link);
         let reset = BTreeSet::from_iter(whole.1.keys().filter(is_reset).copied());
-        let mut proofs =
-            Vec::from_iter((!reset.is_empty()).then(|| self.reset_connections(&reset)).transpose()?);
+        let mut proofs = Vec::new();
+        if !reset.is_empty() {
+            proofs.push(self.reset_connections(&reset)?);
+        }
         self.env.lab.impair(after)?;
         let applied_ns = self.env.now_ns();
         let mut changes: HashMap<(bool, Impairment), BTreeSet<Link>> = HashMap::new();

@@ -179,7 +179,9 @@ impl<'a> Boot<'a> {
             };
             if self.reached != before {
                 progress = Instant::now();
-            } else if let Some(error) = error.filter(|_| progress.elapsed() >= system.start_timeout()) {
+            } else if let Some(error) = error
+                && progress.elapsed() >= system.start_timeout()
+            {
                 // A node may hang in its recovery, or wait for one that has crashed.
                 let is_decided = |node: &NodeId| {
                     supervisor.processes.has_crashed(*node)
@@ -263,13 +265,15 @@ impl<'a> Boot<'a> {
     /// Returns why a job has not finished, if it has not. An error means that it has failed.
     fn poll_job(&mut self, node: NodeId) -> anyhow::Result<Option<Obstacle>> {
         let Some(job) = self.jobs.get_mut(&node) else { return Ok(None) };
-        let (label, status) = (self.system.label(node), job.process.status());
+        let label = self.system.label(node);
+        let status = job.process.status();
         let output = || job.output.end();
         let Some(status) = status else {
             if self.reached[&node] == Condition::Started && self.system.check_ready(node, output).is_ok() {
                 self.reached.insert(node, Condition::Ready);
             }
-            let (timeout, tail) = (self.system.start_timeout(), quote_tail(&output()));
+            let timeout = self.system.start_timeout();
+            let tail = quote_tail(&output());
             let error =
                 format!("{label} did not finish within {timeout:?}{tail}\nhint: raise `start_timeout`");
             return Ok(Some(Obstacle { subject: format!("{label} to finish"), error: Some(error) }));

@@ -288,7 +288,8 @@ impl Supervisor {
         self.disks.unblock(node);
         let grace = speed.shorten(grace, GRACE_FLOOR);
         if let Some(status) = process.wait_for_end(grace) {
-            let (took, status) = (since.elapsed(), describe(status));
+            let took = since.elapsed();
+            let status = describe(status);
             return Ok(Some(format!("pid {pid} exited {took:.1?} after its stop signal ({status})")));
         }
         self.outlasted_grace.locked().insert(node);
