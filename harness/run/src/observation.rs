@@ -55,7 +55,7 @@ impl Run<'_> {
         if self.choice.kind != LabKind::Kernel || cluster.nodes().len() < 2 || self.spec.entries.is_empty() {
             return Ok(None);
         }
-        let hub = Arc::clone(&cluster.hub());
+        let hub = Arc::clone(cluster.hub());
         let report = move |Transition { node, port, is_open }| {
             hub.event(node, if is_open { Kind::Connect } else { Kind::Disconnect }, &port.to_string());
         };

@@ -56,7 +56,7 @@ impl Run<'_> {
         let mut remains = None;
         let result = self.with_assertions(|hub| {
             self.session.with_cluster((nodes, disks, self.spec.options.speed()), lab, |cluster| {
-                hub.get_or_init(|| Arc::clone(&cluster.hub()));
+                hub.get_or_init(|| Arc::clone(cluster.hub()));
                 let result = self.observed(cluster, || self.drive(cluster, stats));
                 remains = self.end_audit(cluster);
                 self.coverage.locked().snapshots_installed =

@@ -37,12 +37,12 @@ impl Run<'_> {
         let spans = &self.coverage.locked().episodes;
         let mut executed = Vec::new();
         for (span, episode) in spans.iter().zip(self.executed_episodes.locked().iter()) {
-            executed.push(Entry::from(Entry {
+            executed.push(Entry {
                 at_ms: self.spec.entries[0].at_ms + (span.from_ns - spans[0].from_ns) / 1_000_000,
                 for_ms: (span.until_ns - span.from_ns).div_ceil(1_000_000),
                 trigger: None,
                 item: Item::Episode(episode.clone()),
-            }));
+            });
         }
         executed
     }

@@ -224,7 +224,7 @@ impl<'a> Injector<'a> {
         let hit_links = cut.iter().copied().chain(merged_impairments(&actions).into_keys()).collect();
         let hit_nodes = active.nodes.clone();
         self.active.insert(number, active);
-        self.log.began(entry, cut, evidence.clone(), executed.map(Entry::from))?;
+        self.log.began(entry, cut, evidence.clone(), executed)?;
         self.log.hit(number, hit_nodes, hit_links);
         Ok(Outcome::Began(evidence))
     }

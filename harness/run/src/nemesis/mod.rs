@@ -57,7 +57,7 @@ impl Run<'_> {
     fn watch_faults(&self, cluster: &Cluster, clients: &dyn Clients) -> anyhow::Result<Option<Pending>> {
         let start = Instant::now();
         let over = Latch::new();
-        let _ = clients.observers().hub.set(Arc::clone(&cluster.hub()));
+        let _ = clients.observers().hub.set(Arc::clone(cluster.hub()));
         let _ = cluster.client_pause().set(Arc::clone(&clients.observers().pause));
         cluster.hub().set_situation(episodes::STEADY);
         let tally = Arc::clone(clients.tally());

@@ -293,12 +293,13 @@ impl OrdealSystem {
 }
 
 fn capabilities() -> Capabilities {
-    let mut capabilities = Capabilities::default();
-    capabilities.features = Feature::ALL.into();
-    capabilities.durable_copies = Some(Copies::Majority);
-    capabilities.quarantines_copies = true;
-    capabilities.creates_groups = true;
-    capabilities
+    Capabilities {
+        features: Feature::ALL.into(),
+        durable_copies: Some(Copies::Majority),
+        quarantines_copies: true,
+        creates_groups: true,
+        ..Capabilities::default()
+    }
 }
 
 /// A quarter of the deadline, so that a dead node costs one attempt in four. Capped at half a second, which

@@ -30,7 +30,6 @@ const WAIT_LIMIT_IDLE_TIMEOUTS: u32 = 3;
 /// How often a job that the system has accepted runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[expect(clippy::enum_variant_names, reason = "these are the usual names")]
 pub enum Promise {
     AtLeastOnce,
     AtMostOnce,

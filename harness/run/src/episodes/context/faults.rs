@@ -202,7 +202,7 @@ impl Context<'_> {
 
     /// Logs a fault of the role under attack that began at `since_ns`, is verified, and ends now.
     pub fn log(&mut self, kind: FaultKind, name: String, since_ns: u64, proof: &str) -> Step {
-        self.log_at(self.role().nodes[0], kind.into(), name, since_ns, proof)
+        self.log_at(self.role().nodes[0], kind, name, since_ns, proof)
     }
 
     /// Like [`Context::log`], for the role of `node`.

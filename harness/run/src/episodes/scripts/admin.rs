@@ -338,7 +338,7 @@ pub fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         _ => None,
     });
     let (name, proof) = began.ok_or_else(|| cx.not_reached("the change did not finish"))?;
-    cx.note_verified(kind.into(), format!("{name}: {proof}"));
+    cx.note_verified(kind, format!("{name}: {proof}"));
     Ok(())
 }
 

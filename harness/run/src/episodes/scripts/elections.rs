@@ -146,7 +146,7 @@ pub fn stale_candidate(cx: &mut Context<'_>) -> Step {
     // After a restart the voter no longer waits for its leader.
     cx.restart(&voter)?;
     if cx.allows(FaultKind::Clocks) && !cx.cluster.system().assumes_bounded_drift() {
-        cx.try_inject(&Fault::clocks(Victims::Nodes(voter), ClockFault::Pace { percent: 5 }).into())?;
+        cx.try_inject(&Fault::clocks(Victims::Nodes(voter), ClockFault::Pace { percent: 5 }))?;
     }
     cx.isolate(&isolated)?;
     if cx.elected_within(2.5, &cx.others(&isolated)).is_ok() {

@@ -15,7 +15,7 @@ pub fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
     // A node may not encounter some variants.
     for _ in 0..3 {
         let fault = cx.sample(kind);
-        let id = cx.try_inject(&fault.into())?;
+        let id = cx.try_inject(&fault)?;
         if cx.is_active(id) {
             return cx.linger(2.0 * cx.conditions.stretch().min(1.0));
         }

@@ -63,7 +63,7 @@ pub fn disk_error(cx: &mut Context<'_>) -> Step {
             fill(cx)?;
         }
         if fails && cx.is_up(victim) {
-            let id = cx.try_inject(&fault(DiskFault::Errors { from: 1 }).into())?;
+            let id = cx.try_inject(&fault(DiskFault::Errors { from: 1 }))?;
             match cx.is_active(id) {
                 true => end_disk_fault(cx, victim, id)?,
                 // A system that rarely syncs does not notice that syncs fail.

@@ -246,7 +246,6 @@ pub fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Fault {
         |fault: &Fault| class.map_or(0, |class| class.times_struck(&format!("{moment} {}", fault.label())));
     let mut ranked = Vec::new();
     for (fault, weight) in faults {
-        let fault = Fault::from(fault);
         ranked.push(((tries(&fault) as f64 + rng.random::<f64>()) / weight, fault));
     }
     ranked.into_iter().min_by(|a, b| a.0.total_cmp(&b.0)).expect("the episode needs kills or power losses").1

@@ -237,7 +237,7 @@ impl Testbed<'_> {
     ) -> Step<usize> {
         let fault = self.log.next_number();
         self.progress(|| name.clone());
-        self.log.began(FaultEntry { number: fault, kind: kind.into(), name }, links, vec![evidence], None)?;
+        self.log.began(FaultEntry { number: fault, kind, name }, links, vec![evidence], None)?;
         Ok(fault)
     }
 
