@@ -128,7 +128,11 @@ impl Audit {
     /// Switches the audit of values off if they cannot be found on the disks. It is called again and again.
     pub(super) fn calibrate(&self, cluster: &Cluster) {
         // A node that syncs nothing may hold all of its writes in a mapping.
-        let write_back = || cluster.disks().all().for_each(|disk| _ = disk.write_back());
+        let write_back = || {
+            for disk in cluster.disks().all() {
+                let _ = disk.write_back();
+            }
+        };
         if self.values.as_ref().is_some_and(|values| !values.calibrate(&write_back)) {
             self.note(NOT_FOUND);
         }

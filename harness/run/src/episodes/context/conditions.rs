@@ -155,10 +155,9 @@ impl Context<'_> {
     pub fn end_conditions(&mut self) {
         self.conditions = Conditions::default();
         self.load.set_level(Full);
-        self.cluster
-            .nodes()
-            .iter()
-            .for_each(|&node| self.cluster.disks().set_sync_latency(node, Duration::ZERO));
+        for &node in self.cluster.nodes() {
+            self.cluster.disks().set_sync_latency(node, Duration::ZERO);
+        }
     }
 
     /// Waits for something that needs writes, whatever the load. Clients that are pinned to the episode's leader keep

@@ -53,7 +53,8 @@ impl<'a> Context<'a> {
 
     /// Returns whether the nodes under attack were seen to talk to another role, and never to each other.
     pub fn talks_only_to_other_roles(&self) -> bool {
-        let (traffic, own) = (self.cluster.network().traffic(), &self.role().nodes);
+        let traffic = self.cluster.network().traffic();
+        let own = &self.role().nodes;
         traffic.connects(own, self.cluster.nodes()) && !traffic.connects(own, own)
     }
 

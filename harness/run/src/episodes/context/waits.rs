@@ -134,8 +134,10 @@ impl Context<'_> {
     pub fn view(&self, node: NodeId) -> Option<GroupView> {
         // A node whose call is held may not answer, and its fault is due.
         let can_answer = || self.is_up(node) && self.cluster.hub().held(node).is_none();
-        let address =
-            self.cluster.network().address(node).filter(|_| self.leaders.has_probe && can_answer())?;
+        let address = self.cluster.network().address(node)?;
+        if !self.leaders.has_probe || !can_answer() {
+            return None;
+        }
         let view = self.cluster.membership().view(
             node,
             address,

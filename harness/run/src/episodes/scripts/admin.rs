@@ -156,7 +156,8 @@ type Request<'a> = Box<dyn Fn(&Contact) -> Result<(), String> + Sync + 'a>;
 
 /// Draws a change of the members. Returns its node, whether that is added, and the request.
 pub fn draw_change<'a>(cx: &mut Context<'a>) -> Step<(NodeId, bool, Request<'a>)> {
-    let (admin, group) = (cx.cluster.system().admin().ok_or(Halt::NotReached)?, cx.group);
+    let admin = cx.cluster.system().admin().ok_or(Halt::NotReached)?;
+    let group = cx.group;
     let (subject, adds) = match cx.run.spec.settings().spare() {
         Some(node) if cx.coin() => (node, true),
         _ => (cx.sides().pivot[0], false),

@@ -55,7 +55,9 @@ pub fn crash_point(cx: &mut Context<'_>) -> Step {
     cx.done.during = Some(situation.clone());
     let latency = Duration::from_millis(*SYNC_LATENCIES_MS.choose(&mut cx.rng).expect("there are latencies"));
     if cx.conditions.syncs_ms.is_empty() {
-        cx.cluster.nodes().iter().for_each(|&node| cx.cluster.disks().set_sync_latency(node, latency));
+        for &node in cx.cluster.nodes() {
+            cx.cluster.disks().set_sync_latency(node, latency);
+        }
     }
     let outcome = match (situation.as_str(), scripts::situation(&situation, &cx.settings)) {
         (_, Some(script)) => search.in_script(cx, script),
