@@ -13,7 +13,7 @@ use ordeal_base::latch::Latch;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
-use ordeal_cluster::{Cluster, ClusterConfig, Crash};
+use ordeal_cluster::{Cluster, ClusterConfig, Crash, StartOptions};
 use ordeal_history::{Budget, Header, Recorder};
 use ordeal_lab::Lab;
 use ordeal_lab::clocks::Speed;
@@ -123,24 +123,18 @@ impl<'a> Session<'a> {
             clocks: settings.faults.contains(&FaultKind::Clocks),
         };
         let (system, clock) = (Arc::clone(&self.system), Arc::new(move || nanos(origin.elapsed())));
-        let cluster = Cluster::start_unless(
-            (config, speed),
-            self.has_stalls,
-            lab,
-            system,
-            clock,
-            &self.screen.waits,
-            &|| self.interrupt.is_requested(),
-        )?;
+        let options = StartOptions { speed, has_stalls: self.has_stalls, waits: self.screen.waits.clone() };
+        let cluster =
+            Cluster::start_unless(config, lab, system, clock, options, &|| self.interrupt.is_requested())?;
         self.report_error(drive(&cluster));
-        self.report_error(self.check_clients().and(cluster.check_speed()));
+        self.report_error(self.check_clients().and(cluster.clocks().check_speed()));
         self.report_error(self.phase("stop"));
         self.report_crashes(&cluster);
         let _wait = self.screen.waits.begin("the nodes to stop");
         cluster.stop();
         // A node may also panic while it shuts down.
         self.report_crashes(&cluster);
-        cluster.close_disks()
+        cluster.disks().close()
     }
 
     /// Checks the history, writes the verdict and the report, and masks the secrets in what other programs have written.
@@ -281,7 +275,7 @@ impl<'a> Session<'a> {
     pub fn report_crashes(&self, cluster: &Cluster) -> bool {
         let mut reported = self.reported_crashes.locked();
         let new = || {
-            let mut crashes = cluster.crashes();
+            let mut crashes = cluster.processes().crashes();
             crashes.retain(|crash| reported.iter().all(|old| (old.node, old.at) != (crash.node, crash.at)));
             // `systemctl stop` signals every process. A node that then exits cleanly has not crashed.
             crashes.retain(|crash| !(crash.is_clean && self.interrupt.is_requested()));
@@ -296,7 +290,7 @@ impl<'a> Session<'a> {
         let has_crashes = !crashes.is_empty();
         for mut crash in crashes {
             if crash.log.is_none() {
-                crash.set_output(&cluster.output(crash.node));
+                crash.set_output(&cluster.processes().output(crash.node));
             }
             let at_ns = self.now_ns().saturating_sub(nanos(crash.at.elapsed()));
             if !reported.iter().any(|old| crash.repeats(old)) {
