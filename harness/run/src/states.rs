@@ -7,8 +7,7 @@ use ordeal_plan::{Entry, FaultKind, Variation};
 use ordeal_results::artifacts::{StateCount, spans};
 use ordeal_results::verdict::weak::ExpectedStates;
 use ordeal_system::System;
-use ordeal_system::external::states::RareState;
-use ordeal_system::external::states::is_marker;
+use ordeal_system::external::states::{RareState, is_marker};
 
 use super::Run;
 

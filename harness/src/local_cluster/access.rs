@@ -11,6 +11,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use clap::Args;
+use ordeal_base::files;
 use ordeal_client::audience::Audience;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::tls::NodeTls;
@@ -22,9 +23,7 @@ use ordeal_output::progress::say;
 use ordeal_system::external::FILE_NAME;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
-use super::{
-    control, dir_flag, forward, is_default_dir, ports, print, quote, replace_file, socket_path, status,
-};
+use super::{control, dir_flag, forward, is_default_dir, ports, print, quote, socket_path, status};
 
 /// Holds the last default address of the gateway, which the next start tries first.
 const HTTP_ADDRESS: &str = "http-address";
@@ -161,8 +160,10 @@ pub(super) fn forget_addresses_of_original(dir: &Path, ports: &str) -> anyhow::R
         }
     }
     // A new file each time, so that an older one that is written over it does not match.
-    replace_file(&path, |file| file.write_all(fingerprint(file.metadata()?).as_bytes()))
-        .with_context(|| format!("write {}", path.display()))
+    files::replace_with(&path, files::ORDINARY, |file| {
+        file.write_all(fingerprint(file.metadata()?).as_bytes())
+    })
+    .with_context(|| format!("write {}", path.display()))
 }
 
 fn listen(dir: &Path, requested: Option<SocketAddr>) -> anyhow::Result<TcpListener> {

@@ -1,16 +1,16 @@
 //! `cluster.json`, with the id, the layout and the nodes of a local cluster.
 
-use std::io::Write;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
+use ordeal_base::files;
 use ordeal_base::rng::fresh_cluster_id;
 use ordeal_client::wire::{ClusterId, MEMBERS_MAX, NodeId};
 use ordeal_output::progress::say;
 use ordeal_plan::Options;
 use serde::{Deserialize, Serialize};
 
-use super::{UpArgs, WRITABLE, replace_file};
+use super::{UpArgs, WRITABLE};
 
 /// The largest cluster. Its controller's group has room for one more, so that it can replace a node.
 pub(super) const NODES_MAX: u32 = 16;
@@ -87,7 +87,7 @@ impl ClusterManifest {
     pub(super) fn write(&self, dir: &Path) -> anyhow::Result<()> {
         let path = dir.join(ClusterManifest::FILE);
         let text = serde_json::to_string_pretty(self)? + "\n";
-        replace_file(&path, |file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
+        files::replace(&path, text.as_bytes(), files::ORDINARY)
             .and_then(|()| std::fs::File::open(dir)?.sync_all())
             .with_context(|| format!("write {}\n{WRITABLE}", path.display()))
     }

@@ -1,10 +1,10 @@
 //! The file with the faults that were given by hand, as a schedule for `ordeal run`.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use ordeal_base::files;
 use ordeal_client::wire::NodeId;
 use ordeal_plan::node_names::NodeNames;
 use ordeal_plan::{Entry, Options, Schedule};
@@ -13,7 +13,7 @@ use ordeal_system::external::FILE_NAME;
 use ordeal_system::{ExternalSystem, System};
 
 use super::control::{self, Request};
-use super::{dir_flag, replace_file};
+use super::dir_flag;
 
 const FILE: &str = "faults.schedule";
 
@@ -49,7 +49,7 @@ impl ScheduleFile {
         let time = Some(Duration::from_secs((end_ms + CALM_MS).div_ceil(1_000)));
         let schedule = Schedule { options: Options { time, ..self.options.clone() }, entries: faults };
         let text = self.names.annotate(&schedule.to_string());
-        replace_file(&self.path, |file| file.write_all(text.as_bytes()))
+        files::replace(&self.path, text.as_bytes(), files::ORDINARY)
             .with_context(|| format!("write {}", self.path.display()))
     }
 }

@@ -102,7 +102,7 @@ impl ProcessGenerator {
             bail!("{error}");
         }
         let description = match self.process.request_reply(request, Instant::now() + REPLY_TIMEOUT) {
-            Ok(line) => match serde_json::from_str(line.trim_start_matches('\u{feff}')) {
+            Ok(line) => match serde_json::from_str(&line) {
                 Ok(reply) => return Ok(reply),
                 Err(error) => format!("printed {}: {}", excerpt(&line), printable(&error.to_string())),
             },

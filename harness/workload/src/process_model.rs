@@ -295,8 +295,7 @@ impl Connection {
                 _ => bail!("exited without a reply to {}", excerpt(request)),
             },
         };
-        parse(line.trim_start_matches('\u{feff}'))
-            .map_err(|error| anyhow!("printed {}: {}", excerpt(&line), printable(&error.to_string())))
+        parse(&line).map_err(|error| anyhow!("printed {}: {}", excerpt(&line), printable(&error.to_string())))
     }
 
     /// Checks that no line is left over. After a surplus line, each reply was taken for that of a later request.

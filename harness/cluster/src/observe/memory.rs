@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use ordeal_base::files;
 use ordeal_output::secrets;
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +28,6 @@ pub struct Memory {
     pub templates: BTreeMap<String, Class>,
     /// A hash of each pair of classes that a node has called one after the other.
     pub call_pairs: BTreeSet<u32>,
-    /// Chains of faults that earlier releases varied. They are kept for those, and not used.
-    sequences: BTreeMap<String, u64>,
     /// The latest failover time under each hash of the settings.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub failovers_ms: BTreeMap<String, u64>,
@@ -109,7 +108,6 @@ impl Memory {
         let room = ASSERTIONS_MAX.saturating_sub(self.assertions.len());
         self.assertions
             .extend(Vec::from_iter(other.assertions.difference(&self.assertions).take(room).cloned()));
-        join_all(&mut self.sequences, &other.sequences);
         self.failovers_ms.extend(other.failovers_ms.clone());
         while self.failovers_ms.len() > FAILOVERS_MAX {
             self.failovers_ms.pop_first();
@@ -156,10 +154,8 @@ impl Memories {
         let _ = lock.lock();
         let mut memories = Memories::read(path)?;
         change(&mut memories);
-        let mut staged = tempfile::NamedTempFile::new_in(dir).with_context(failed)?;
-        staged.write_all(&secrets::mask_bytes(&serde_json::to_vec(&memories)?)).with_context(failed)?;
-        staged.as_file().sync_all().with_context(failed)?;
-        staged.persist(path).with_context(failed).map(drop)
+        let text = serde_json::to_vec(&memories)?;
+        files::replace(path, &secrets::mask_bytes(&text), files::PRIVATE).with_context(failed)
     }
 
     /// Merges the memory of another shard. Shards may share their past, so each count becomes the larger of the

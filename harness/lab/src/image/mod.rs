@@ -225,9 +225,7 @@ impl Cache {
     }
 
     fn remember(&self, key: &str, image: Image) -> anyhow::Result<Image> {
-        let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
-        file.write_all(image.id.as_bytes())?;
-        file.persist(self.key_path(key))?;
+        ordeal_base::files::replace(&self.key_path(key), image.id.as_bytes(), ordeal_base::files::PRIVATE)?;
         Ok(image)
     }
 

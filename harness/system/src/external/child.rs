@@ -64,7 +64,8 @@ impl LineProcess {
         // If the child has exited, its remaining output says more than the broken pipe.
         let _ = self.send(request, deadline);
         self.stdout.get_mut().deadline = deadline;
-        read_line(&mut self.stdout)
+        // Some runtimes begin their output with a byte-order mark.
+        ordeal_history::text::decode(read_line(&mut self.stdout)?.as_bytes())
     }
 
     /// Closes the child's input, and returns the next line of its output, if one comes.

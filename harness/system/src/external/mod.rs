@@ -706,8 +706,7 @@ fn with_secrets(text: String) -> String {
 /// Reads a file, or the system file in a directory. Returns its text, and its path without links.
 fn read(path: &Path) -> anyhow::Result<(String, PathBuf)> {
     let path = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() }.canonicalize()?;
-    // TOML keeps the line ends of a string that spans lines, and a shell takes a carriage return for part of a word.
-    Ok((read_text(&path)?.replace("\r\n", "\n"), path))
+    Ok((read_text(&path)?, path))
 }
 
 fn read_text(path: &Path) -> anyhow::Result<String> {

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
+use ordeal_base::files;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_lab::sandbox::command::Launch;
@@ -185,9 +186,6 @@ fn read_values(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
 
 /// Replaces the file atomically, with one that only its owner can read.
 fn write_values(path: &Path, values: BTreeMap<String, String>) -> anyhow::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(path.with_file_name(""))?;
-    serde_json::to_writer(&mut file, &StoredValues { version: VALUES_VERSION, values })?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    Ok(())
+    let text = serde_json::to_vec(&StoredValues { version: VALUES_VERSION, values })?;
+    Ok(files::replace(path, &text, files::PRIVATE)?)
 }

@@ -160,9 +160,7 @@ pub(super) fn encode(id: u64, op: &Op) -> anyhow::Result<Json> {
 }
 
 pub(super) fn decode(line: &str, id: u64, op: &Op) -> anyhow::Result<Completion> {
-    // Some runtimes begin their output with a byte-order mark.
-    let line = ordeal_history::text::decode(line.as_bytes())?;
-    let mut reply: Json = serde_json::from_str(&line).context("it is not JSON")?;
+    let mut reply: Json = serde_json::from_str(line).context("it is not JSON")?;
     ensure!(reply["id"] == id, "`id` must be {id}");
     let result = reply.get_mut("value").map(Json::take);
     let reason = || match &reply["error"] {

@@ -26,9 +26,6 @@ pub(super) enum Assigned {
 }
 
 pub(super) fn parse(text: &str, format: Format) -> anyhow::Result<Vec<Assignment<'_>>> {
-    // Such a file would be one line, and so one comment or one value.
-    let has_old_line_ends = !text.contains('\n') && text.trim_end().contains('\r');
-    ensure!(!has_old_line_ends, "its lines end with CR alone\nhint: save it with LF or CRLF");
     let mut assignments = Vec::new();
     let mut line = 1;
     let mut rest = text;
@@ -51,7 +48,7 @@ pub(super) fn parse(text: &str, format: Format) -> anyhow::Result<Vec<Assignment
 fn take_line<'a>(rest: &mut &'a str) -> &'a str {
     let (line, next) = rest.split_once('\n').unwrap_or((rest, ""));
     *rest = next;
-    line.strip_suffix('\r').unwrap_or(line)
+    line
 }
 
 fn take_raw<'a>(rest: &mut &'a str) -> anyhow::Result<(&'a str, Assigned)> {

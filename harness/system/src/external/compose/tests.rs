@@ -166,8 +166,9 @@ services:
     assert_eq!(environment(text, &files, &[]), expected);
     let error = load(text, &[("one.env", "A='two\nlines'\n\nnot a pair")], &[]).unwrap_err();
     assert!(error.contains("one.env: line 4"), "{error}");
-    let error = load(text, &[("one.env", "# comment\rA=1\r")], &[]).unwrap_err();
-    assert!(error.contains("CR alone"), "{error}");
+    let with_old_line_ends = files.map(|(name, text)| (name, text.replace("\r\n", "\n").replace('\n', "\r")));
+    let with_old_line_ends = with_old_line_ends.each_ref().map(|(name, text)| (*name, text.as_str()));
+    assert_eq!(environment(text, &with_old_line_ends, &[]), expected);
 }
 
 #[test]
