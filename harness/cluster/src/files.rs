@@ -121,10 +121,11 @@ impl NodeFiles {
         let done =
             corruption::corrupt(&self.disks.writable_data_dir(node), suffixes, target.as_ref(), kind, seed);
         if let Some(Target { class, .. }) = &target
-            && done.as_ref().is_ok_and(|done| done.starts_with(&format!("in {class}, ")))
+            && done.as_ref().is_ok_and(|done| done.is_on_target)
         {
             self.env.hub.struck(&format!("damage {class}"), kind.to_string());
         }
+        let done = done.map(|done| done.description);
         if self.env.capabilities.detects_corruption {
             return Ok((applied, format!("{killed}; {}", done?)));
         }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ordeal_output::exit::Explanation;
+
 pub(super) const KIND: &str = "unsupported-call";
 pub(super) const HINT: &str = "this is a limit of Ordeal; switch the call off in the program if you can";
 
@@ -17,8 +19,8 @@ pub(super) fn blame(error: anyhow::Error, calls: BTreeSet<&str>) -> anyhow::Erro
     if calls.is_empty() {
         return error;
     }
-    let text = ordeal_output::exit::explain(&error);
-    let lines = Vec::from_iter(text.lines().filter(|line| !line.starts_with("hint: ")));
+    let description = Explanation::of(&error).description;
+    let lines = Vec::from_iter(description.lines());
     Limit { reason: format!("{}: {}", reason(calls), lines.join("\n          ")) }.into()
 }
 

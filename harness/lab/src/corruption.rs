@@ -81,28 +81,31 @@ impl Corruption {
     }
 }
 
+/// The corruption that was made.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Corrupted {
+    pub description: String,
+    /// Whether it hit the class of files that was asked for.
+    pub is_on_target: bool,
+}
+
 /// Backs up `dir`, corrupts a file whose name has one of the space-separated `suffixes`, and describes the
 /// change.
 ///
 /// # Errors
 /// If there is too little data, or on an I/O error.
-pub fn backup_and_corrupt(dir: &Path, suffixes: &str, kind: Corruption, seed: u64) -> anyhow::Result<String> {
-    corrupt(dir, suffixes, None, kind, seed)
-}
-
-/// Like [`backup_and_corrupt`], for one class of files.
 pub fn corrupt(
     dir: &Path,
     suffixes: &str,
     target: Option<&Target>,
     kind: Corruption,
     seed: u64,
-) -> anyhow::Result<String> {
+) -> anyhow::Result<Corrupted> {
     directory::overwrite(dir, &backup_path(dir))?;
     let mut args =
-        vec!["harm".into(), dir.into(), suffixes.into(), kind.to_string().into(), seed.to_string().into()];
+        vec!["corrupt".into(), dir.into(), suffixes.into(), kind.to_string().into(), seed.to_string().into()];
     args.extend(target.map(serde_json::to_string).transpose()?.map(OsString::from));
-    run(&args).map(|description| String::from_utf8_lossy(&description).trim().to_owned())
+    Ok(serde_json::from_slice(&run(&args)?)?)
 }
 
 /// Returns the classes of the files that are not empty and have one of the `suffixes`.
@@ -136,16 +139,18 @@ fn run(args: &[OsString]) -> anyhow::Result<Vec<u8>> {
 pub(crate) fn main(args: &[OsString]) -> anyhow::Result<()> {
     let args: Vec<&str> = args.iter().filter_map(|word| word.to_str()).collect();
     match args[..] {
-        ["harm", dir, suffixes, kind, seed, ref target @ ..] => {
+        ["corrupt", dir, suffixes, kind, seed, ref target @ ..] => {
             let kind = kind.parse().map_err(anyhow::Error::msg)?;
             let target: Option<Target> = target.first().copied().map(serde_json::from_str).transpose()?;
             let corrupt = |target| corrupt_here(Path::new(dir), suffixes, target, kind, seed.parse()?);
             let aimed = target.as_ref().and_then(|target| Some((&target.class, corrupt(Some(target)).ok()?)));
-            match aimed {
-                Some((class, description)) => println!("in {class}, {description}"),
-                None => println!("{}", corrupt(None)?),
-            }
-            Ok(())
+            let corrupted = match aimed {
+                Some((class, description)) => {
+                    Corrupted { description: format!("in {class}, {description}"), is_on_target: true }
+                }
+                None => Corrupted { description: corrupt(None)?, is_on_target: false },
+            };
+            Ok(serde_json::to_writer(io::stdout(), &corrupted)?)
         }
         ["classes", dir, suffixes] => {
             let (dir, mut paths) = (Path::new(dir), Vec::new());
@@ -154,7 +159,7 @@ pub(crate) fn main(args: &[OsString]) -> anyhow::Result<()> {
             let classes = BTreeSet::from_iter(paths.iter().map(|path| class_of(dir, path)));
             Ok(serde_json::to_writer(io::stdout(), &classes)?)
         }
-        _ => bail!("expected `harm` or `classes` with its arguments"),
+        _ => bail!("expected `corrupt` or `classes` with its arguments"),
     }
 }
 

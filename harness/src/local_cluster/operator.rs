@@ -12,6 +12,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Cluster, NodeState};
 use ordeal_lab::disk::Disks;
 use ordeal_lab::{Impairment, Link, all_links};
+use ordeal_output::exit::Explanation;
 use ordeal_output::progress::{explain, say};
 use ordeal_results::artifacts::EventLog;
 use ordeal_results::artifacts::fault_log::FaultLog;
@@ -85,7 +86,7 @@ impl Operator<'_> {
             if error.is::<InvalidWords>() {
                 return Response::Invalid(message);
             }
-            if !message.contains("\nhint: ") {
+            if Explanation::of(&error).hints.is_empty() {
                 message += &format!("\nhint: see: ordeal cluster status{}", dir_flag(self.running.dir));
             }
             Response::Refused(

@@ -15,6 +15,7 @@ use ordeal_lab::clocks::follows_exec;
 use ordeal_lab::image::Image;
 use ordeal_lab::machine::{Container, Entry, Machine, OUTPUT_DIR_VARIABLE, Stdin};
 use ordeal_lab::sandbox::command::Launch;
+use ordeal_output::exit::Explanation;
 
 use super::dry_run::sample_place;
 use super::file::{Argv, Program};
@@ -82,8 +83,11 @@ impl ExternalSystem {
                     let image = Image::load(reference, &self.here, pinned).map_err(|error| {
                         let install =
                             self.file.install.as_ref().map(|it| format!("\nhint: {}", printable(it)));
-                        let hint =
-                            (!format!("{error:#}").contains("\nhint: ")).then_some("\nhint: check `image`");
+                        let hint = if Explanation::of(&error).hints.is_empty() {
+                            Some("\nhint: check `image`")
+                        } else {
+                            None
+                        };
                         anyhow!(
                             "image {}: {error:#}{}",
                             printable(reference),

@@ -55,6 +55,7 @@ use ordeal_lab as lab;
 use ordeal_lab::image::Image;
 use ordeal_lab::net::kernel::node_at;
 use ordeal_lab::{LabKind, NetChoice};
+use ordeal_output::exit::Explanation;
 use ordeal_output::secrets::{mark, mask_table, require, restore_table};
 use serde::Serialize;
 
@@ -718,7 +719,7 @@ fn read_text(path: &Path) -> anyhow::Result<String> {
 /// Gives a mistake in a file its context, and a hint unless it has one.
 fn explain(error: &anyhow::Error, name: &str, is_compose: bool) -> anyhow::Error {
     let hint = match is_compose {
-        _ if format!("{error:#}").contains("\nhint: ") => "",
+        _ if !Explanation::of(error).hints.is_empty() => "",
         true => "\nhint: docs/containers.md describes what a compose file may contain",
         false => "\nhint: docs/systems.md describes the keys of a system file",
     };
