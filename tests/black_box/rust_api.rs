@@ -34,6 +34,23 @@ impl Nemesis for Script {
     }
 }
 
+/// An episode that needs a kind which is no base kind.
+struct Deploy;
+
+impl Nemesis for Deploy {
+    fn name(&self) -> &str {
+        "deploy"
+    }
+
+    fn needs(&self) -> &[&[FaultKind]] {
+        &[&[FaultKind::Stop]]
+    }
+
+    fn run(&self, cluster: &mut NemesisContext<'_>) -> Step {
+        cluster.inject(&Fault::stop(Victims::Nodes(vec![NodeId(1)]))).map(drop)
+    }
+}
+
 /// The processes that a test starts again have no use for a store of their own, and exit without dropping it.
 fn store() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
@@ -84,6 +101,19 @@ fn typed_settings_reach_the_run() {
         assert!(schedule.contains(line), "{schedule}");
     }
     assert!(panic_message(&result, TestResult::assert_violation).contains("report.html"));
+}
+
+#[test]
+fn an_episode_can_need_and_inject_any_kind() {
+    let store = store();
+    let deploy = |kind| {
+        short(&store).fault_kinds([kind]).auto_time().failover(Duration::from_millis(100)).nemesis(Deploy)
+    };
+    let result = deploy(FaultKind::Stop).execute();
+    result.assert_valid_or_weak();
+    let events = std::fs::read_to_string(result.dir.as_ref().unwrap().join("events.jsonl")).unwrap();
+    assert!(events.contains(r#""kind":"kill","true_kind":"stop""#), "{events}");
+    assert_eq!(deploy(FaultKind::Pause).execute().outcome, Outcome::Error);
 }
 
 #[test]

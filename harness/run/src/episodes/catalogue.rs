@@ -134,12 +134,12 @@ pub(crate) fn needed_families(name: &str) -> Vec<FaultKind> {
     let mut families = further_needs(episode).families();
     // Every run has one of the kinds that a walk takes.
     if name != WALK {
-        families.extend(episode.needs().concat());
+        families.extend(episode.needs().concat().into_iter().map(FaultKind::family));
     }
     families
 }
 
-/// Returns the base kind that an episode needs and certainly injects, if it needs only that one.
+/// Returns the kind that an episode needs and certainly injects, if it needs only that one.
 pub(super) fn main_kind(episode: &dyn Nemesis) -> Option<FaultKind> {
     match episode.needs() {
         _ if episode.name() == CUT_ROLES => Some(Partition),

@@ -112,7 +112,7 @@ impl Scope<'_> {
                 permitted = permitted.union(other.kinds());
             }
         }
-        fits(episode, &settings)
+        fits(episode, &settings, self.kinds.intersection(permitted))
             && self.has_further_needs(episode)
             && further_needs(episode).difference(permitted).is_empty()
     }
@@ -126,7 +126,7 @@ impl Scope<'_> {
         let name = &planned.name;
         let settings = script_settings(self.settings, self.kinds);
         ensure!(
-            fits(episode, &settings) && self.has_further_needs(episode),
+            fits(episode, &settings, self.kinds) && self.has_further_needs(episode),
             "episode {name} needs {} or more nodes and these faults: {}\n\
              hint: check --nodes and --faults, or their `set` lines; `ordeal doctor` shows what this machine supports",
             episode.nodes_min(),

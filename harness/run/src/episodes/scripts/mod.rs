@@ -13,7 +13,7 @@ use ordeal_plan::FaultKind::{
     Clocks, Damage, Disk, JoinLeave, Kill, KillMover, Members, MoveShards, Packets, Partition, Pause, Power,
     Resources, Transfer,
 };
-use ordeal_plan::{FaultKind, Settings};
+use ordeal_plan::{FaultKind, KindSet, Settings};
 
 use super::context::names::{CORRUPT_REPLICA, FLAKY_LINKS, LAGGING_FOLLOWER, LONG_OUTAGE, SLOW_CLOCK};
 use super::context::{Context, Step};
@@ -134,15 +134,21 @@ impl Nemesis for Episode {
     }
 }
 
-pub(super) fn fits(episode: &dyn Nemesis, settings: &Settings) -> bool {
-    let is_allowed = |kinds: &&[FaultKind]| kinds.iter().any(|kind| settings.faults.contains(kind));
+/// Returns whether an episode can run. The settings have the base kinds that it may inject, and `kinds` the others.
+pub(super) fn fits(episode: &dyn Nemesis, settings: &Settings, kinds: KindSet) -> bool {
+    let is_allowed = |needed: &&[FaultKind]| {
+        needed
+            .iter()
+            .any(|&kind| if kind.is_base() { settings.faults.contains(&kind) } else { kinds.contains(kind) })
+    };
     settings.nodes >= episode.nodes_min() && episode.needs().iter().all(is_allowed)
 }
 
 /// Returns the script of an episode that a trap may interrupt at any wait, if the settings allow it. One that changes
 /// members or files has to finish what it began.
 pub(super) fn situation(name: &str, settings: &Settings) -> Option<fn(&mut Context<'_>) -> Step> {
-    let episode = SCRIPTS.iter().find(|episode| episode.name == name && fits(*episode, settings))?;
+    let episode =
+        SCRIPTS.iter().find(|episode| episode.name == name && fits(*episode, settings, KindSet::EMPTY))?;
     let is_plain = |kind| [Kill, Pause, Partition, Packets, Power, Transfer, MoveShards].contains(kind);
     let is_script = name != LONG_OUTAGE;
     (is_script && episode.needs.iter().copied().flatten().all(is_plain)).then_some(episode.run)
