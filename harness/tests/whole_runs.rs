@@ -383,7 +383,7 @@ fn stopped() {
     let page = check_stored(&config, &summary);
     let latency = format!("all nodes stopped {:.1} ms after its return", stop.late_ms());
     assert!(page.contains(&latency) && page.contains("n2 starts as pid "), "{latency}");
-    assert!(text::result(&RunResult::load(summary.clone())).contains(&latency), "{latency}");
+    assert!(text::result(&RunResult::load(summary)).contains(&latency), "{latency}");
 }
 
 fn not_stopped() {
@@ -425,8 +425,7 @@ fn unconfirmed() {
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 16), "{summary:#?}");
     assert!(summary.findings[0].what.starts_with("a bug in Ordeal: "), "{:?}", summary.findings);
     assert!(
-        text::result(&RunResult::load(summary.clone()))
-            .contains("a bug in Ordeal: the run was stopped for #0 on ")
+        text::result(&RunResult::load(summary)).contains("a bug in Ordeal: the run was stopped for #0 on ")
     );
 }
 
@@ -448,7 +447,7 @@ fn run_scenario(name: &str, bug: Bug) -> Summary {
     let dir = tempfile::tempdir().unwrap();
     let summary = run_scenario_in(dir.path(), name, bug);
     let run = Store::at(dir.path()).find("latest").expect("latest leads to the run");
-    assert!(matches!(run.state().unwrap(), RunState::Judged(stored) if stored.summary == summary.clone()));
+    assert!(matches!(run.state().unwrap(), RunState::Judged(stored) if stored.summary == summary));
     assert_eq!(run.read_plan().unwrap().scenario.as_deref(), Some(name));
     assert!(std::fs::read_to_string(run.report()).unwrap().contains(name));
     summary

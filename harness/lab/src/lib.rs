@@ -24,7 +24,7 @@ pub mod net;
 pub mod procfs;
 pub mod router;
 pub mod sandbox;
-pub mod seccomp;
+mod seccomp;
 pub mod stalls;
 pub mod tracer;
 

@@ -140,7 +140,7 @@ impl Entry {
     }
 
     /// Returns whether it waits for file-system calls, which only the simulated disk shows.
-    pub fn watches_disks(&self) -> bool {
+    pub(crate) fn watches_disks(&self) -> bool {
         matches!(self.trigger, Some(Trigger::BeforeSync { .. }))
             || self.event_triggers().into_iter().any(EventTrigger::is_of_disks)
             || self.episode().is_some_and(|episode| episode.name == KILL_POINT)

@@ -103,7 +103,7 @@ impl<'a> Words<'a> {
     ///
     /// # Errors
     /// If the word differs or is missing.
-    pub fn must(&mut self, word: &str) -> Result<(), SyntaxError> {
+    pub(crate) fn must(&mut self, word: &str) -> Result<(), SyntaxError> {
         if self.take(word) { Ok(()) } else { Err(self.error(&format!("`{word}`"))) }
     }
 

@@ -39,8 +39,9 @@ mod walk;
 mod workload_name;
 
 use ordeal_lab::disk::Disks;
-pub use ordeal_output::failure::SettingsError;
-pub use ordeal_system::faults::{FaultKind, FaultSelection, KindSet, Start, VOTERS_MIN};
+pub(crate) use ordeal_output::failure::SettingsError;
+pub(crate) use ordeal_system::faults::VOTERS_MIN;
+pub use ordeal_system::faults::{FaultKind, FaultSelection, KindSet, Start};
 use serde::{Deserialize, Serialize};
 
 pub use self::action_interval::ActionInterval;

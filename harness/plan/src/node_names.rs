@@ -58,7 +58,7 @@ impl NodeNames {
     }
 
     /// Returns whether a number is that of a job, which has ended before the faults begin.
-    pub fn is_job(&self, node: NodeId) -> bool {
+    pub(crate) fn is_job(&self, node: NodeId) -> bool {
         !self.roles.values().any(|nodes| nodes.contains(&node))
     }
 

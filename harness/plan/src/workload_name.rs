@@ -36,7 +36,7 @@ impl WorkloadName {
     pub const BROADCAST: WorkloadName = WorkloadName::of("broadcast");
     pub const CAS: WorkloadName = WorkloadName::of("cas");
     pub const LIN_KV: WorkloadName = WorkloadName::of("lin-kv");
-    pub const LIST_APPEND: WorkloadName = WorkloadName::of("list-append");
+    pub(crate) const LIST_APPEND: WorkloadName = WorkloadName::of("list-append");
     pub const MIXED: WorkloadName = WorkloadName::of("mixed");
     pub const REGISTER: WorkloadName = WorkloadName::of("register");
 

@@ -38,7 +38,7 @@ pub(super) struct Counterexample {
 }
 
 impl Counterexample {
-    pub fn of_failing(failing: &Failing, history: &History) -> Self {
+    pub(crate) fn of_failing(failing: &Failing, history: &History) -> Self {
         let others = failing.core.iter().filter(|id| !failing.operations.contains(id));
         let operations = failing.operations.iter().chain(others).copied().collect();
         let title = format!("{}, key {}", failing.kind, failing.key);
@@ -46,17 +46,17 @@ impl Counterexample {
         Self { open, ..Self::new(&title, &failing.sentence, operations, &failing.reasons(history)) }
     }
 
-    pub fn of_anomaly(anomaly: &isolation::Anomaly) -> Self {
+    pub(crate) fn of_anomaly(anomaly: &isolation::Anomaly) -> Self {
         let reasons: Vec<String> = anomaly.cycle.iter().map(ToString::to_string).collect();
         let ids = anomaly.transactions.iter().map(|txn| txn.id).collect();
         Self::new(&anomaly.kind, &anomaly.sentence, ids, &reasons)
     }
 
-    pub fn of_record(record: &AnomalyRecord) -> Self {
+    pub(crate) fn of_record(record: &AnomalyRecord) -> Self {
         Self::new(&record.kind, &record.sentence, record.operations.clone(), &[])
     }
 
-    pub fn of_analysis(analysis: &Analysis) -> Option<Self> {
+    pub(crate) fn of_analysis(analysis: &Analysis) -> Option<Self> {
         let title = format!("operation #{}", analysis.counterexample.first()?);
         let Analysis { sentence, counterexample, explanation, open, .. } = analysis;
         Some(Self { open: open.clone(), ..Self::new(&title, sentence, counterexample.clone(), explanation) })

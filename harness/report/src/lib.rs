@@ -44,7 +44,7 @@ mod timeline;
 mod warnings;
 
 pub use self::entry::{call_text, result_text};
-pub use self::page::{CheckedHistory, GENERATOR, analysis_page, html, html_of_file};
+pub use self::page::{GENERATOR, html};
 
 #[cfg(test)]
 mod tests;

@@ -16,7 +16,7 @@ use ordeal_base::text::head;
 use ordeal_results::artifacts::RunVerdict;
 use ordeal_results::verdict::full_stop;
 
-pub use self::of_file::{CheckedHistory, analysis_page, file_page, html_of_file, unchecked_page};
+pub use self::of_file::{file_page, unchecked_page};
 pub use self::of_run::{html, html_around, html_filtered};
 use super::markup::{self, Text};
 

@@ -305,7 +305,7 @@ fn a_pass_says_what_was_tested_what_was_not_and_what_to_do_next() {
     assert_eq!(Vec::from_iter(text.lines().skip(1).take(expected.len())), expected, "{text}");
     assert!(
         !text.contains("crash points")
-            && text::result(&RunResult::load(passed.clone())).contains("1 of 1 crash points"),
+            && text::result(&RunResult::load(passed)).contains("1 of 1 crash points"),
         "{text}"
     );
 }
@@ -344,7 +344,7 @@ fn a_failed_set_up_prints_the_reason_and_no_metrics() {
     failed.exit = 13;
     failed.findings = vec![Finding { code: 13, what: "set-up failed: no lab".to_owned() }];
     failed.operations = ordeal_results::artifacts::Operations::default();
-    let text = text::result(&RunResult::load(failed.clone()));
+    let text = text::result(&RunResult::load(failed));
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].trim_start().starts_with("run "), "{text}");
     assert_eq!(lines[1..], ["harness error: set-up failed: no lab"]);

@@ -54,7 +54,7 @@ impl Warnings {
     }
 
     /// Returns the lines below the verdict, which lead to the pane. Advice takes the room that the warnings leave.
-    pub fn alerts(&self) -> Markup {
+    pub(crate) fn alerts(&self) -> Markup {
         let count = self.lines.len();
         let mut alerts = Vec::new();
         for (number, line) in (1..).zip(&self.lines) {

@@ -33,7 +33,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Nodes that listen on sockets, with commands in place of clients.
-pub struct CommandTransport {
+pub(crate) struct CommandTransport {
     system: Arc<ExternalSystem>,
     template: Template,
     /// Whether the commands began without a report of set-up.

@@ -30,7 +30,7 @@ pub mod recovery;
 pub mod session;
 pub mod spec;
 mod states;
-pub mod transport;
+mod transport;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -89,7 +89,7 @@ struct Run<'a> {
     outside: Option<Outside>,
 }
 
-pub fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<RunResult> {
+pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<RunResult> {
     let TestSpec { settings, options, environment, .. } = spec;
     let Checks { budget, require_ops, require, .. } = &spec.checks;
     let outside = (options.confined == Some(true)).then(Outside::default);

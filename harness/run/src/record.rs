@@ -51,7 +51,7 @@ impl Run<'_> {
         let mut executed = Vec::new();
         for event in self.session.dir.read_events()? {
             match event {
-                Event::FaultBegan { done: Some(done), .. } => executed.push(done),
+                Event::FaultBegan { done: Some(done), .. } => executed.push(*done),
                 Event::FaultMissed { fault, .. } => {
                     executed.extend(self.session.plan.entries.get(fault).cloned());
                 }

@@ -222,7 +222,7 @@ impl<'a> Session<'a> {
     }
 
     /// Fails once an external client or a Maelstrom node has broken the protocol.
-    pub fn check_clients(&self) -> anyhow::Result<()> {
+    pub(crate) fn check_clients(&self) -> anyhow::Result<()> {
         self.system.check_protocol()
     }
 
@@ -252,14 +252,14 @@ impl<'a> Session<'a> {
 
     /// Records that the cluster does not work as it should. After an error of the harness, a fault may still be active
     /// or a node may be down, so the cluster is not to blame.
-    pub fn report_unavailable(&self, description: impl Into<String>) {
+    pub(crate) fn report_unavailable(&self, description: impl Into<String>) {
         let kind =
             if self.has_problem(Cause::SetUp) { ProblemKind::SetUp } else { ProblemKind::NotRecovered };
         self.report(Problem::new(kind, description));
     }
 
     /// Records that the workload has run to its end, final reads included.
-    pub fn complete_workload(&self) {
+    pub(crate) fn complete_workload(&self) {
         self.is_workload_complete.store(true, Ordering::Relaxed);
     }
 
@@ -272,7 +272,7 @@ impl<'a> Session<'a> {
 
     /// Records crashes that are not yet known, and returns whether there were any. Each is an event, but crashes that
     /// differ only in nodes and numbers are one problem.
-    pub fn report_crashes(&self, cluster: &Cluster) -> bool {
+    pub(crate) fn report_crashes(&self, cluster: &Cluster) -> bool {
         let mut reported = self.reported_crashes.locked();
         let new = || {
             let mut crashes = cluster.processes().crashes();
@@ -312,18 +312,18 @@ impl<'a> Session<'a> {
         has_crashes
     }
 
-    pub fn has_problem(&self, cause: Cause) -> bool {
+    pub(crate) fn has_problem(&self, cause: Cause) -> bool {
         self.problems.locked().iter().any(|problem| problem.cause == cause)
     }
 
     /// Returns the signature of the first problem with this cause.
-    pub fn first_signature(&self, cause: Cause) -> Option<String> {
+    pub(crate) fn first_signature(&self, cause: Cause) -> Option<String> {
         let problems = self.problems.locked();
         let problem = problems.iter().find(|problem| problem.cause == cause)?;
         Some(problem.signature.clone())
     }
 
-    pub fn has_problems(&self) -> bool {
+    pub(crate) fn has_problems(&self) -> bool {
         !self.problems.locked().is_empty()
     }
 }

@@ -56,7 +56,7 @@ pub struct Start<'a> {
 }
 
 /// Nodes that listen on sockets, with one thread for each client.
-pub struct Sockets;
+pub(crate) struct Sockets;
 
 impl Transport for Sockets {
     fn introduce(&self, spec: &TestSpec, choice: &Choice, faults: &str, run: String) -> Vec<String> {

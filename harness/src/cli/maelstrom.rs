@@ -118,8 +118,7 @@ pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &Maelstrom
     for number in 0..args.test_count {
         let (mut flags, environment) = (flags.clone(), Environment::at(args.store.store.clone()));
         flags.seed = args.seed.map(|seed| seed.wrapping_add(number));
-        let request =
-            Request { flags, schedule: None, faults: faults, checks: Checks::default(), environment };
+        let request = Request { flags, schedule: None, faults, checks: Checks::default(), environment };
         let code = execute_request(request, &args.output, |text| args.reword_hints(&text))?;
         if code != ExitCode::SUCCESS {
             return Ok(code);

@@ -161,8 +161,8 @@ mod tests {
             (Some((2_000, 3_000)), "the failure did not recur in 1 replay"),
         ] {
             let longest = &scripts(&original, window_ms, Speed::new(10).unwrap())[0];
-            let mut record = RealTimeReplay::default();
-            record.candidate_faults = Some(candidate_faults(&original, window_ms));
+            let candidates = Some(candidate_faults(&original, window_ms));
+            let mut record = RealTimeReplay { candidate_faults: candidates, ..RealTimeReplay::default() };
             note_replay(&mut record, longest, Recurrence::NotRecurred);
             assert_eq!((record.result, record.to_string().as_str()), (Recurrence::NotRecurred, expected));
         }

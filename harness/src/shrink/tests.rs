@@ -51,7 +51,7 @@ fn case(seed: u64, needed: usize, high_rate: f64, low_rate: f64) -> (Schedule, N
     let mut remaining = plan.entries.clone();
     let needed = (0..needed).map(|_| remaining.remove(rng.random_range(0..remaining.len()))).collect();
     let noisy = Noisy { needed, clients: 3, high_rate, low_rate, rng, replays_left: 10_000, kept: vec![] };
-    (Schedule { options: options, entries: plan.entries }, noisy)
+    (Schedule { options, entries: plan.entries }, noisy)
 }
 
 #[test]

@@ -118,7 +118,7 @@ pub fn late() {
     assert_eq!(request(&cluster, node, "crash 5"), None);
     wait_until("it has ended", || cluster.processes().state(node) == NodeState::Down);
     assert!(!cluster.processes().is_up(), "a query does not restart the node");
-    cluster.supervisor().start_late().expect("it is started again");
+    cluster.supervisor().restart_failed(false).expect("it is started again");
     assert!(cluster.processes().is_up(), "{:?}", cluster.processes().states());
     assert_eq!(cluster.processes().crashed(), []);
     fail_a_sync();

@@ -104,7 +104,7 @@ pub fn memory() {
     kill(Pid::from_raw(pid), Signal::SIGCONT).unwrap();
     wait_until("it has ended", || !matches!(cluster.processes().state(node), NodeState::Paused { .. }));
     assert_eq!(cluster.processes().crashed(), []);
-    cluster.supervisor().start_late().expect("it is started again");
+    cluster.supervisor().restart_failed(false).expect("it is started again");
     assert_eq!(send(&cluster.network().address(node).unwrap().to_string(), "panic"), None);
     wait_until("the crash is noticed", || {
         matches!(cluster.processes().state(node), NodeState::Crashed { .. })

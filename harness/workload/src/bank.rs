@@ -9,7 +9,7 @@ use ordeal_history::{Answer, Call, KeyTxn, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-pub use super::key_workload::Accounts;
+pub(crate) use super::key_workload::Accounts;
 use super::key_workload::{Draw, KeyState, KeyWorkload};
 
 /// Accounts per bank. With five, two transfers often share one account and seldom both.
@@ -38,7 +38,7 @@ pub fn read_all() -> Call {
 
 /// Returns the accounts after a reply, or `None` if the reply lacks them or the bank is not open.
 #[must_use]
-pub fn accounts_after(call: &Call, answer: &Answer) -> Option<Accounts> {
+pub(crate) fn accounts_after(call: &Call, answer: &Answer) -> Option<Accounts> {
     let (Call::Txn(txn), Answer::Txn(ret)) = (call, answer) else { return None };
     let accounts: Option<Accounts> =
         after(txn, ret).into_iter().map(|(account, seen)| Some((account, seen?))).collect();

@@ -7,14 +7,14 @@ use rand_pcg::Pcg64Mcg;
 
 /// Operations on a short-lived key, including its final read. A search decides such a history in
 /// milliseconds.
-pub const OPS_PER_KEY_MAX: u32 = 128;
+pub(crate) const OPS_PER_KEY_MAX: u32 = 128;
 /// Unknown outcomes on a short-lived key. Each may double the states that a search visits.
-pub const UNKNOWN_PER_KEY_MAX: u32 = 8;
+pub(crate) const UNKNOWN_PER_KEY_MAX: u32 = 8;
 /// Values remembered per key for compare-and-set.
 const SEEN_MAX: usize = 4;
 
 /// Generates the operations on one key.
-pub trait KeyWorkload: Sync {
+pub(crate) trait KeyWorkload: Sync {
     /// Draws the next operation.
     fn next(&self, draw: &mut Draw<'_>) -> Call;
 
@@ -56,7 +56,7 @@ pub struct Draw<'a> {
 
 /// A key is replaced when it reaches either limit.
 #[derive(Debug, Clone, Copy)]
-pub struct Lifetime {
+pub(crate) struct Lifetime {
     /// Operations, including the final read.
     pub operations: u32,
     /// Operations with an unknown outcome.
@@ -65,7 +65,7 @@ pub struct Lifetime {
 
 impl Lifetime {
     /// For keys that may need a search to be checked.
-    pub const SHORT: Lifetime = Lifetime { operations: OPS_PER_KEY_MAX, unknown: UNKNOWN_PER_KEY_MAX };
+    pub(crate) const SHORT: Lifetime = Lifetime { operations: OPS_PER_KEY_MAX, unknown: UNKNOWN_PER_KEY_MAX };
 }
 
 /// Recent observations of a key.
@@ -87,4 +87,4 @@ impl KeyState {
 }
 
 /// The balance and version of each account, as a reply reported them.
-pub type Accounts = BTreeMap<Value, (Value, Option<Version>)>;
+pub(crate) type Accounts = BTreeMap<Value, (Value, Option<Version>)>;

@@ -7,17 +7,17 @@
 use std::sync::{Arc, Mutex};
 
 use ordeal_base::threads::Lock;
-use ordeal_history::{Call, Outcome, Value};
+use ordeal_history::{Call, Outcome};
 use ordeal_plan::{CLIENTS_PER_KEY_MAX, KeyKind};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use super::key_workload::Accounts;
-pub use super::key_workload::{Draw, KeyState, KeyWorkload, Lifetime, OPS_PER_KEY_MAX, UNKNOWN_PER_KEY_MAX};
+pub use super::key_workload::{Draw, KeyState};
+pub(crate) use super::key_workload::{KeyWorkload, Lifetime};
 use super::{bank, calls, list_append};
 
 /// Returns the workload of the keys in one slot of the [`KeyPool`].
-pub fn in_slot(kind: KeyKind, slot: usize) -> &'static dyn KeyWorkload {
+pub(crate) fn in_slot(kind: KeyKind, slot: usize) -> &'static dyn KeyWorkload {
     use KeyKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
     match kind {
         Register => &calls::Register,
@@ -105,16 +105,6 @@ impl KeyPool {
         drawn
     }
 
-    /// Records a value that the key had.
-    pub fn observe_value(&self, drawn: &Drawn, value: Value) {
-        self.update(drawn, |live| live.known.remember(value));
-    }
-
-    /// Records the balances that a bank had.
-    pub fn observe_accounts(&self, drawn: &Drawn, accounts: Accounts) {
-        self.update(drawn, |live| live.known.accounts = Some(accounts));
-    }
-
     /// Records an operation with an unknown outcome.
     pub fn unknown(&self, drawn: &Drawn) {
         self.update(drawn, |live| live.unknown += 1);
@@ -179,8 +169,10 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use ordeal_base::rng::{Stream, generator};
+    use ordeal_history::Value;
 
     use super::*;
+    use crate::key_workload::{OPS_PER_KEY_MAX, UNKNOWN_PER_KEY_MAX};
 
     #[test]
     fn a_shared_pool_has_hot_long_lived_keys() {
@@ -242,7 +234,7 @@ mod tests {
         assert_ne!(first.key, second.key);
         // A late result for a retired key is ignored.
         pool.unknown(&first);
-        pool.observe_value(&first, Value::from("late"));
+        pool.update(&first, |live| live.known.remember(Value::from("late")));
         assert_eq!(pool.draw(0, &mut rng).known, KeyState::default());
     }
 
@@ -252,7 +244,7 @@ mod tests {
         let mut rng = generator(1, Stream::Lane(0));
         let drawn = pool.draw(0, &mut rng);
         for number in 0..10 {
-            pool.observe_value(&drawn, Value::from(number.to_string()));
+            pool.update(&drawn, |live| live.known.remember(Value::from(number.to_string())));
         }
         let seen = pool.draw(0, &mut rng).known.seen;
         assert_eq!(seen.iter().map(Value::as_str).collect::<Vec<_>>(), ["6", "7", "8", "9"]);

@@ -17,7 +17,7 @@ mod ids;
 mod jobs;
 mod journal;
 mod key_value;
-pub mod key_workload;
+mod key_workload;
 pub mod keys;
 mod level;
 mod linearizable;
@@ -65,7 +65,7 @@ use rand_pcg::Pcg64Mcg;
 
 pub use self::checker::{Checker, Operation, Recording};
 pub use self::final_reads::final_reads;
-pub use self::key_workload::{Draw, KeyWorkload};
+pub use self::key_workload::Draw;
 pub use self::keys::KeyPool;
 pub use self::level::Demand;
 pub use self::linearizable::Linearizable;

@@ -38,7 +38,7 @@ pub struct Hub {
 }
 
 /// Sees each call on both sides, before any trap does.
-pub type Listener = Box<dyn Fn(NodeId, Side, &FileCall) + Send + Sync>;
+pub(crate) type Listener = Box<dyn Fn(NodeId, Side, &FileCall) + Send + Sync>;
 
 /// An event that fired a trap.
 #[derive(Debug, Clone)]
@@ -155,12 +155,12 @@ impl Hub {
             Node { phase: node_state.phase, leads: node_state.leads.map(|_| false), ..Node::default() };
     }
 
-    pub fn set_phase(&self, node: NodeId, phase: Phase) {
+    pub(crate) fn set_phase(&self, node: NodeId, phase: Phase) {
         self.state.locked().nodes.entry(node).or_default().phase = phase;
     }
 
     /// Lets a node count as starting until it answers a probe or a write. Many servers listen before they recover.
-    pub fn await_answer(&self, node: NodeId) {
+    pub(crate) fn await_answer(&self, node: NodeId) {
         self.state.locked().nodes.entry(node).or_default().warming_until_ns = (self.clock)() + WARM_UP_NS;
     }
 
@@ -260,14 +260,14 @@ impl Hub {
     }
 
     /// Returns whether the start of a node should return at once, because a fault is due during a start.
-    pub fn interrupts_start(&self, node: NodeId) -> bool {
+    pub(crate) fn interrupts_start(&self, node: NodeId) -> bool {
         let is_starting =
             self.state.locked().nodes.get(&node).is_some_and(|node| node.phase == Phase::Starting);
         is_starting && self.is_start_struck()
     }
 
     /// Returns whether a trap has fired on a node that is starting.
-    pub fn is_start_struck(&self) -> bool {
+    pub(crate) fn is_start_struck(&self) -> bool {
         self.state.locked().traps.values().flat_map(|trap| &trap.hits).any(|hit| hit.is_starting)
     }
 

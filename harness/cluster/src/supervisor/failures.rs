@@ -67,25 +67,6 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Restarts nodes that exited over a fault after the fault had been cleared.
-    ///
-    /// # Errors
-    /// If a node does not start.
-    pub fn start_late(&self) -> anyhow::Result<()> {
-        for (node, process) in self.processes.all() {
-            if !process.has_failed_late() {
-                continue;
-            }
-            let _guard = process.lock_actions();
-            // Another thread may have restarted it.
-            if process.has_failed_late() {
-                self.restart(&process)
-                    .with_context(|| format!("start {node}, which had exited because of a failed sync"))?;
-            }
-        }
-        Ok(())
-    }
-
     /// Returns whether a node is down after an exit that is no crash, and waits to be restarted.
     pub fn has_permitted_exit(&self) -> bool {
         self.processes

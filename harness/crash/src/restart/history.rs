@@ -10,7 +10,7 @@ use ordeal_history::{Answer, Call, Header, OpId, Operation, Outcome, Recorder};
 use ordeal_system::op::Op;
 use serde_json::Value;
 
-pub const HISTORY: &str = "history.jsonl";
+pub(crate) const HISTORY: &str = "history.jsonl";
 /// A sample has this many of the keys that were written last, and as many older ones.
 const SAMPLE_KEYS: usize = 8;
 
@@ -40,7 +40,7 @@ impl History {
     }
 
     /// Reads another history of the same workload.
-    pub fn read_like(&self, path: &Path) -> anyhow::Result<History> {
+    pub(crate) fn read_like(&self, path: &Path) -> anyhow::Result<History> {
         match self.events {
             Events::Output(..) => History::read_output(path),
             _ => History::read(path, matches!(self.events, Events::KeyValue(_))),
@@ -48,13 +48,13 @@ impl History {
     }
 
     /// Takes each line that a command has printed, given by its time and its end, for an acknowledgement.
-    pub fn of_output(bytes: Vec<u8>, lines: &[(u64, usize)]) -> History {
+    pub(crate) fn of_output(bytes: Vec<u8>, lines: &[(u64, usize)]) -> History {
         let (acknowledged_ns, ends) = lines.iter().copied().unzip();
         History { events: Events::Output(bytes, ends), acknowledged_ns, free_process: 0 }
     }
 
     /// Reads lines that were all printed before the crash.
-    pub fn read_output(path: &Path) -> anyhow::Result<History> {
+    pub(crate) fn read_output(path: &Path) -> anyhow::Result<History> {
         let bytes = std::fs::read(path).with_context(|| path.display().to_string())?;
         let ends = (1..).zip(&bytes).filter(|(end, byte)| **byte == b'\n' || *end == bytes.len());
         let lines = Vec::from_iter(ends.map(|(end, _)| (0, end)));

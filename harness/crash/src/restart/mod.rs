@@ -108,7 +108,7 @@ pub enum Recovered {
 }
 
 impl Recovered {
-    pub fn is_anomaly(&self) -> bool {
+    pub(crate) fn is_anomaly(&self) -> bool {
         matches!(self, Recovered::Invalid(problem) if problem.kind == ProblemKind::Anomaly)
     }
 }
@@ -167,7 +167,7 @@ impl Attempt<'_> {
 
     /// Looks at a server that seems to refuse, and returns a problem if it only withholds data. It serves if it
     /// `is_ready` by its own probe, takes a write or answers another read.
-    pub fn withheld_read(&self, is_ready: bool) -> anyhow::Result<Option<Problem>> {
+    pub(crate) fn withheld_read(&self, is_ready: bool) -> anyhow::Result<Option<Problem>> {
         let (_recorder, mut client) = self.connect()?;
         let takes_probes = self.driver.system.capabilities().takes_probe_writes;
         let mut serves = is_ready

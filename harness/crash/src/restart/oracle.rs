@@ -47,7 +47,7 @@ pub fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow::Result
 }
 
 /// Returns a violation in a history without final reads. Only the checkers of key-value workloads can do without.
-pub fn violation_while_recording(driver: &Driver, path: &Path) -> anyhow::Result<Option<Problem>> {
+pub(crate) fn violation_while_recording(driver: &Driver, path: &Path) -> anyhow::Result<Option<Problem>> {
     if driver.entry.is_key_value()
         && let Recovered::Invalid(problem) = check(driver, path, u64::MAX)?
     {

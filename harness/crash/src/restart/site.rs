@@ -205,7 +205,7 @@ impl Nodes for ClusterCopy {
 }
 
 /// Makes this thread and its children see the directory `other` in place of `dir`.
-pub fn hide_behind(dir: &Path, other: &Path) -> anyhow::Result<()> {
+pub(crate) fn hide_behind(dir: &Path, other: &Path) -> anyhow::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC).context("create namespaces")?;
     mount(Some(other), dir, None::<&str>, MsFlags::MS_BIND, None::<&str>).context("mount the copy")
 }

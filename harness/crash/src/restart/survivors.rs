@@ -97,7 +97,7 @@ impl Survivors {
     }
 
     /// Draws a state in which one file lacks a piece, or all from that piece on.
-    pub fn tearing(image: &Image, file: u64, rng: &mut Pcg64Mcg) -> Option<Survivors> {
+    pub(crate) fn tearing(image: &Image, file: u64, rng: &mut Pcg64Mcg) -> Option<Survivors> {
         let is_of_file = |piece: &Piece| matches!(piece, Piece::Data { ino, .. } if *ino == file);
         let pieces = |torn| Vec::from_iter(image.unsynced(torn).into_iter().filter(is_of_file));
         let torn =
@@ -112,7 +112,12 @@ impl Survivors {
     }
 
     /// Draws a state in which a prefix, a suffix or a subset of the changed words of a sector is lost.
-    pub fn tearing_sector(image: &Image, ino: u64, offset: usize, rng: &mut Pcg64Mcg) -> Option<Survivors> {
+    pub(crate) fn tearing_sector(
+        image: &Image,
+        ino: u64,
+        offset: usize,
+        rng: &mut Pcg64Mcg,
+    ) -> Option<Survivors> {
         let (old, new) = (synced_sector(image, ino, offset), image.bytes(ino, offset, Torn::Sector.bytes()));
         let words = old.chunks(WORD_BYTES).zip(new.chunks(WORD_BYTES));
         let mut changed =
@@ -137,7 +142,7 @@ impl Survivors {
     }
 
     /// Returns the pieces that are lost, with those that they take along.
-    pub fn all_lost(&self, image: &Image) -> BTreeSet<Piece> {
+    pub(crate) fn all_lost(&self, image: &Image) -> BTreeSet<Piece> {
         if *self == Survivors::Everything {
             return BTreeSet::new();
         }

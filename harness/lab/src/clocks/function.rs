@@ -5,7 +5,7 @@ pub(super) const ONE: i64 = 1 << 32;
 
 /// The parameters of one clock, in nanoseconds except for the slope. The default is the true clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ClockFunction {
+pub(crate) struct ClockFunction {
     /// The true time at which these parameters took effect.
     pub from: i64,
     /// The offset at that time.
@@ -23,7 +23,7 @@ pub struct ClockFunction {
 impl ClockFunction {
     /// Creates a clock with a constant offset.
     #[must_use]
-    pub fn with_offset(from: i64, ahead: i64) -> ClockFunction {
+    pub(crate) fn with_offset(from: i64, ahead: i64) -> ClockFunction {
         // Lower than any real offset, and far from overflowing.
         ClockFunction { from, ahead, least: i64::MIN / 2, ..ClockFunction::default() }
     }
@@ -42,7 +42,7 @@ impl ClockFunction {
     /// Returns parameters that correct a monotonic clock: it jumps forward if it is behind, and runs at half
     /// speed while it is ahead.
     #[must_use]
-    pub fn corrected(&self, now: i64) -> ClockFunction {
+    pub(crate) fn corrected(&self, now: i64) -> ClockFunction {
         let ahead = self.seen(now) - now;
         if ahead <= 0 {
             ClockFunction::default()

@@ -36,8 +36,8 @@ mod arch;
 
 pub use self::arch::install;
 pub use self::fault::ClockFault;
-pub use self::function::ClockFunction;
-pub use self::page::{ClockReading, Page};
+pub(crate) use self::function::ClockFunction;
+pub use self::page::Page;
 pub use self::speed::Speed;
 pub(crate) use self::start::attach;
 pub use self::start::{Clocks, Installation, spawn};

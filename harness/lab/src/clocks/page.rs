@@ -70,7 +70,7 @@ struct State {
 
 /// A clock reading taken inside a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClockReading {
+pub(crate) struct ClockReading {
     /// The true time, in nanoseconds.
     pub raw: i64,
     /// The time that the process saw.
@@ -183,7 +183,7 @@ impl Page {
     ///
     /// # Errors
     /// If the process does not read the time through the vDSO within `timeout`.
-    pub fn read_clock(&self, clock: ClockId, timeout: Duration) -> anyhow::Result<ClockReading> {
+    pub(crate) fn read_clock(&self, clock: ClockId, timeout: Duration) -> anyhow::Result<ClockReading> {
         self.write(READY, &[0])?;
         self.write(REQUEST, &[u8::try_from(clock.as_raw() + 1).context("unsupported clock id")?])?;
         let deadline = Instant::now() + timeout;
@@ -305,7 +305,7 @@ impl Page {
 impl ClockReading {
     /// Returns the offset from the true time, in whole milliseconds.
     #[must_use]
-    pub fn ahead_ms(&self) -> i64 {
+    pub(crate) fn ahead_ms(&self) -> i64 {
         (self.seen - self.raw) / 1_000_000
     }
 }

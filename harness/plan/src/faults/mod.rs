@@ -10,7 +10,7 @@ pub(super) mod disk;
 mod join_leave;
 pub mod kill;
 pub(super) mod kill_mover;
-pub mod kill_process;
+pub(crate) mod kill_process;
 mod members;
 mod move_shards;
 pub mod packets;
@@ -22,7 +22,7 @@ pub(super) mod power;
 pub(super) mod resources;
 mod slow_disks;
 pub mod stop;
-pub mod sync_stall;
+pub(crate) mod sync_stall;
 mod transfer;
 
 use super::{Definition, FaultKind};

@@ -24,7 +24,7 @@ use crate::timeline::TimelineData;
 use crate::warnings::Warnings;
 
 /// A checked key-value history from a file.
-pub struct CheckedHistory<'a> {
+struct CheckedHistory<'a> {
     /// The name of the file.
     pub name: &'a str,
     /// The history.
@@ -35,12 +35,6 @@ pub struct CheckedHistory<'a> {
     pub warnings: &'a [String],
     /// The faults that the file records.
     pub notes: &'a [FaultNote],
-}
-
-/// Returns the report of a key-value history file.
-#[must_use]
-pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
-    key_value_page(of, Origins::default())
 }
 
 /// Returns the report of a history file of any model, with the place of each operation in the file.
@@ -70,12 +64,6 @@ pub fn unchecked_page(name: &str, pipeline: &Pipeline, error: &str) -> anyhow::R
     analysis.counts = count_outcomes(&timeline.rows);
     let origins = Origins::read(pipeline, u64::MAX).unwrap_or_default();
     Ok(model_page(name, &analysis, entries(&timeline.rows), &timeline.faults, origins))
-}
-
-/// Returns the report of a history file that was not checked for linearizability key by key.
-#[must_use]
-pub fn analysis_page(name: &str, analysis: &Analysis, timeline: &Timeline) -> String {
-    model_page(name, analysis, entries(&timeline.rows), &timeline.faults, Origins::default())
 }
 
 /// Counts the operations of a history that no checker has counted.

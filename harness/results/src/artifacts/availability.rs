@@ -147,7 +147,7 @@ impl Availability {
 
 impl FaultUnavailability {
     /// The number of concurrent faults that are listed. With more, the effect cannot be attributed anyway.
-    pub const CONCURRENT_MAX: usize = 8;
+    pub(crate) const CONCURRENT_MAX: usize = 8;
 }
 
 impl Unavailability {

@@ -246,7 +246,7 @@ impl AuditCounts {
 
 impl Coverage {
     /// Returns the kinds of the faults that were verified.
-    pub fn verified_kinds(&self) -> KindSet {
+    pub(crate) fn verified_kinds(&self) -> KindSet {
         self.faults.keys().filter_map(|name| FaultKind::find(name)).collect()
     }
 

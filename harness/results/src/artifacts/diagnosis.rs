@@ -10,7 +10,7 @@ use super::{Incident, IncidentKind, LogLine, RunDir, Stall, StoreError};
 
 const FILE: &str = "diagnosis.json";
 /// The version of that file.
-pub const DIAGNOSIS_VERSION: u32 = 1;
+pub(crate) const DIAGNOSIS_VERSION: u32 = 1;
 
 /// Says what happened to the data, and what else happened at that time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ impl RunDir {
         read_json(&self.path().join(FILE)).ok().filter(|it: &Diagnosis| it.version == DIAGNOSIS_VERSION)
     }
 
-    pub fn write_diagnosis(&self, diagnosis: &Diagnosis) -> Result<(), StoreError> {
+    pub(crate) fn write_diagnosis(&self, diagnosis: &Diagnosis) -> Result<(), StoreError> {
         write_json(&self.path().join(FILE), diagnosis)
     }
 }

@@ -56,7 +56,7 @@ pub enum Event {
         evidence: Vec<Evidence>,
         /// The schedule entry that reproduces the fault. Scenarios have none.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        done: Option<Entry>,
+        done: Option<Box<Entry>>,
     },
     /// A fault ended.
     FaultUndone {
@@ -281,7 +281,7 @@ impl FaultSpan {
 
     /// Whether the fault prevents `node` from receiving from a majority of the affected nodes.
     #[must_use]
-    pub fn cuts_off(&self, node: NodeId) -> bool {
+    pub(crate) fn cuts_off(&self, node: NodeId) -> bool {
         let nodes: BTreeSet<NodeId> = self.links.iter().flat_map(|link| [link.from, link.to]).collect();
         let silent = self.links.iter().filter(|link| link.to == node).count();
         silent > 0 && nodes.len() - silent < nodes.len() / 2 + 1

@@ -62,7 +62,7 @@ impl FaultLog<'_> {
     ) -> Logged {
         let verified = VerifiedFault { number: fault, kind, nodes: Vec::new(), links: BTreeSet::new() };
         self.events.verified.locked().push(verified);
-        self.events.write(&Event::FaultBegan { fault, kind, name, links, evidence, done })
+        self.events.write(&Event::FaultBegan { fault, kind, name, links, evidence, done: done.map(Box::new) })
     }
 
     /// Records what a fault that has begun has hit.
@@ -104,7 +104,7 @@ impl LoggedKinds {
         LoggedKinds::in_events(&dir.read_events().unwrap_or_default())
     }
 
-    pub fn in_events(events: &[Event]) -> LoggedKinds {
+    pub(crate) fn in_events(events: &[Event]) -> LoggedKinds {
         let mut kinds = BTreeMap::new();
         for event in events {
             if let Event::FaultBegan { fault, kind, .. } | Event::FaultMissed { fault, kind, .. } = event {

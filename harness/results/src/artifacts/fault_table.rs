@@ -114,7 +114,7 @@ impl FaultTable {
     }
 
     /// Returns whether a role has had faults, and no operation ran during any of them.
-    pub fn was_idle(&self, role: &NodeRole) -> bool {
+    pub(crate) fn was_idle(&self, role: &NodeRole) -> bool {
         let cells = self.attacks_on(role);
         cells.values().any(|cell| cell.faults > 0) && cells.values().all(|cell| cell.operations == 0)
     }

@@ -58,11 +58,11 @@ pub struct JobEffect {
 
 impl RunDir {
     /// Returns whether the run has the built-in workload `jobs`.
-    pub fn has_jobs(&self) -> bool {
+    pub(crate) fn has_jobs(&self) -> bool {
         self.path().join(JOBS).exists()
     }
 
-    pub fn read_jobs(&self) -> Result<JobsRecord, StoreError> {
+    pub(crate) fn read_jobs(&self) -> Result<JobsRecord, StoreError> {
         let path = self.path().join(JOBS);
         let record: JobsRecord = read_json(&path)?;
         if record.version != JOBS_VERSION {
@@ -81,7 +81,7 @@ impl RunDir {
     }
 
     /// Reads the effects in the order of their times, ignoring a torn last line.
-    pub fn read_effects(&self) -> Result<Vec<JobEffect>, StoreError> {
+    pub(crate) fn read_effects(&self) -> Result<Vec<JobEffect>, StoreError> {
         let path = self.effects();
         let text = fs::read_to_string(&path).map_err(|source| StoreError::io(&path, source))?;
         let mut effects = Vec::new();

@@ -86,7 +86,7 @@ impl LogLine {
     }
 
     /// Returns whether Ordeal has written it to mark the exit of its node.
-    pub fn marks_exit(&self) -> bool {
+    pub(crate) fn marks_exit(&self) -> bool {
         let event = self.node.as_deref().and_then(|node| self.text.strip_prefix("--- ")?.strip_prefix(node));
         event.is_some_and(|event| event.starts_with(EXIT_MARK))
     }
@@ -126,14 +126,14 @@ impl RunDir {
     }
 
     /// Returns whether the log of a node has one of these texts. That is much faster than reading its lines.
-    pub fn log_contains(&self, node: &str, texts: &[&str]) -> bool {
+    pub(crate) fn log_contains(&self, node: &str, texts: &[&str]) -> bool {
         let paths = LOG_FILES.iter().map(|name| self.nodes().join(node).join(name));
         let mut logs = paths.filter(|path| path.is_file()).flat_map(fs::read);
         logs.any(|log| texts.iter().any(|text| memchr::memmem::find(&log, text.as_bytes()).is_some()))
     }
 
     /// Returns the lines of one node.
-    pub fn node_log_lines(&self, node: &str) -> impl Iterator<Item = LogLine> + use<> {
+    pub(crate) fn node_log_lines(&self, node: &str) -> impl Iterator<Item = LogLine> + use<> {
         node_lines(&self.nodes(), node, &node.into(), &mut Cursor::default())
     }
 
@@ -148,7 +148,7 @@ impl RunDir {
         added: Vec<LogLine>,
         names: &NodeNames,
     ) -> impl Iterator<Item = LogLine> + use<> {
-        let incidents = self.incidents().into_iter().map(|incident| named_incident(&names, &incident).line());
+        let incidents = self.incidents().into_iter().map(|incident| named_incident(names, &incident).line());
         let mut own = Vec::from_iter(incidents.chain(added));
         own.sort_by_key(|line| line.at_ns);
         let nodes = self.logged_nodes().into_iter().map(|node| {

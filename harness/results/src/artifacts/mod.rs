@@ -40,17 +40,18 @@ pub use self::availability::{
 pub use self::coverage::{
     ActionCount, AuditCounts, CommandCounts, Coverage, EpisodeSpan, EventCount, StateCount, Weakness,
 };
-pub use self::diagnosis::{DIAGNOSIS_VERSION, Diagnosis, Effect, Observation, RareLine};
+pub(crate) use self::diagnosis::DIAGNOSIS_VERSION;
+pub use self::diagnosis::{Diagnosis, Effect, Observation, RareLine};
 pub use self::events::{Event, EventLog, FaultSpan, read_events, spans};
 pub use self::fault_table::{FaultCell, FaultTable};
 pub use self::incidents::{Incident, IncidentKind};
 pub use self::logs::LogLine;
 pub use self::maelstrom::{Net, OkFraction, Results, SetResults};
 pub use self::measure::{FrameCounts, KindCount, Measure, WireCounts};
-pub use self::names::{named_diagnosis, named_events, named_incident, named_log_line, named_problem};
-pub use self::problems::{anomaly_problem, further_anomaly_problem};
+pub use self::names::{named_diagnosis, named_events, named_incident, named_problem};
+pub(crate) use self::problems::{anomaly_problem, further_anomaly_problem};
 pub use self::reproduction::Reproduction;
-pub use self::require::{REQUIREMENT_SYNTAX, Requirement, RequirementError};
+pub use self::require::{Requirement, RequirementError};
 pub use self::result::{RunOutcome, RunResult};
 pub use self::rundir::{RunDir, RunState, tail};
 pub use self::speed::{RealTimeReplay, Recurrence, SpeedRecord};
@@ -63,7 +64,7 @@ pub use self::summary::{
 pub use self::warnings::{Warning, WarningKind};
 
 /// The free space that a run needs: a history of 30 s, a report, and the logs of a few nodes.
-pub const FREE_BYTES_MIN: u64 = 64 << 20;
+pub(crate) const FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// The highest suffix for runs that start in the same second with the same seed.
 const SAME_NAME_MAX: u32 = 1_000;

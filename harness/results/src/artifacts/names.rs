@@ -132,7 +132,7 @@ pub fn named_incident(names: &NodeNames, incident: &Incident) -> Incident {
 }
 
 /// Returns a line with the name of its node. Its text is kept.
-pub fn named_log_line(names: &NodeNames, line: LogLine) -> LogLine {
+pub(crate) fn named_log_line(names: &NodeNames, line: LogLine) -> LogLine {
     if names.is_empty() {
         return line;
     }

@@ -65,7 +65,7 @@ impl RunDir {
 }
 
 /// Creates the problem of a history that has failed its check, from its gravest anomaly.
-pub fn anomaly_problem(
+pub(crate) fn anomaly_problem(
     text: &str,
     anomaly: Option<&AnomalyRecord>,
     effect: Option<Effect>,
@@ -89,6 +89,6 @@ pub fn anomaly_problem(
 }
 
 /// Like [`anomaly_problem`], for a further history of a run that has failed already.
-pub fn further_anomaly_problem(text: &str, anomaly: &AnomalyRecord) -> Problem {
+pub(crate) fn further_anomaly_problem(text: &str, anomaly: &AnomalyRecord) -> Problem {
     anomaly_problem(text, Some(anomaly), None, None).with_symptom(&normalize(&anomaly.kind).to_lowercase())
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::availability::{Metric, percent};
 
 /// The syntax of a requirement, for errors and help.
-pub const REQUIREMENT_SYNTAX: &str = "write METRIC<LIMIT, with a time for first, gap, recover or normal and a percentage for lost: \
+pub(crate) const REQUIREMENT_SYNTAX: &str = "write METRIC<LIMIT, with a time for first, gap, recover or normal and a percentage for lost: \
     recover<5s, gap<800ms, lost<20%; for one fault kind: kill.recover<2s";
 
 /// A limit that no fault may reach.
@@ -38,7 +38,7 @@ const LIMIT_PERMILLE_MAX: u64 = 1_000;
 
 impl Requirement {
     /// Returns whether it applies to the faults of a kind. A limit on a base kind covers all that are counted as that.
-    pub fn applies_to(&self, kind: FaultKind) -> bool {
+    pub(crate) fn applies_to(&self, kind: FaultKind) -> bool {
         self.kind.is_none_or(|own| own == kind || own == kind.category())
     }
 

@@ -256,7 +256,7 @@ impl RunDir {
     }
 
     /// Reads the router's counts. Only a Maelstrom test has them.
-    pub fn read_network_counts(&self) -> Option<NetworkCounts> {
+    pub(crate) fn read_network_counts(&self) -> Option<NetworkCounts> {
         read_json(&self.path.join(NETWORK)).ok()
     }
 
@@ -265,11 +265,11 @@ impl RunDir {
     }
 
     /// Reads the metrics of a Maelstrom test.
-    pub fn read_results(&self) -> Option<Results> {
+    pub(crate) fn read_results(&self) -> Option<Results> {
         read_json(&self.path.join(RESULTS)).ok()
     }
 
-    pub fn write_results(&self, results: &Results) -> Result<(), StoreError> {
+    pub(crate) fn write_results(&self, results: &Results) -> Result<(), StoreError> {
         write_json(&self.path.join(RESULTS), results)
     }
 

@@ -91,7 +91,7 @@ impl fmt::Display for RealTimeReplay {
 
 impl Coverage {
     /// Says which clock the run's times are on, unless its speed is 1.
-    pub fn speed_row(&self) -> Option<(&'static str, String)> {
+    pub(crate) fn speed_row(&self) -> Option<(&'static str, String)> {
         let factor = self.speed.as_ref()?.factor;
         let failover = self
             .failover_ms

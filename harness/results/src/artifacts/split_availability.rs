@@ -50,7 +50,7 @@ impl RunDir {
         read_json(&self.path().join(FILE)).ok()
     }
 
-    pub fn write_split_availability(&self, split: &SplitAvailability) -> Result<(), StoreError> {
+    pub(crate) fn write_split_availability(&self, split: &SplitAvailability) -> Result<(), StoreError> {
         write_json(&self.path().join(FILE), split)
     }
 }

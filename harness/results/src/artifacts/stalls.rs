@@ -86,7 +86,7 @@ impl RunDir {
     }
 
     /// Reads the stalls, if the run had any. A torn line is ignored.
-    pub fn read_stalls(&self) -> impl Iterator<Item = Stall> + use<> {
+    pub(crate) fn read_stalls(&self) -> impl Iterator<Item = Stall> + use<> {
         let lines = File::open(self.stalls()).into_iter().flat_map(|file| BufReader::new(file).lines());
         lines.map_while(Result::ok).filter_map(|line| serde_json::from_str(&line).ok())
     }

@@ -68,7 +68,7 @@ impl Warning {
 
 impl RunDir {
     /// Reads the warnings. A run without any has no such file.
-    pub fn read_warnings(&self) -> Vec<Warning> {
+    pub(crate) fn read_warnings(&self) -> Vec<Warning> {
         match read_json(&self.path().join(FILE)) {
             Ok(Stored { version: VERSION, warnings }) => warnings,
             _ => Vec::new(),

@@ -6,7 +6,7 @@ use ordeal_history::Report;
 use ordeal_history::check::Analysis;
 
 /// The number of anomalies of each kind.
-pub type KindCounts = BTreeMap<String, usize>;
+pub(crate) type KindCounts = BTreeMap<String, usize>;
 
 /// Counts the anomalies of a check of linearizability.
 #[must_use]

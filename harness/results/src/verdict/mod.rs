@@ -42,7 +42,6 @@ pub use self::check::{anomalies, full_stop, run_verdict};
 pub use self::conclude::{Concluded, RunFacts, RunStats, conclude, packets_around, reload};
 pub use self::failing::{Failing, failing};
 pub use self::guarantees::describe_guarantees;
-pub use self::history_check::{HistoryCheck, check_file, check_history};
 pub use self::merge::{MergedCheck, PartialCheck};
 pub use self::metrics::{Bucket, Metrics, metrics, window};
 pub use self::require::Required;

@@ -25,7 +25,7 @@ const UNKNOWN_PERCENT_MAX: usize = 20;
 const UNKNOWN_MIN: usize = 10;
 
 /// Returns a speed for a run of `time_ms` that tested little, if it spent that time waiting for timers.
-pub fn suggested(coverage: &Coverage, time_ms: u64) -> Option<u32> {
+pub(crate) fn suggested(coverage: &Coverage, time_ms: u64) -> Option<u32> {
     // A wait that saw no failover is a lower bound of the failover time.
     let wait_ms = coverage.failover_ms.or(coverage.leaderless_ms)?;
     let current = coverage.speed.as_ref().map_or(1, |speed| u64::from(speed.factor));

@@ -43,7 +43,7 @@ const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
 const FURTHER_ROLE_TIME: Duration = Duration::from_secs(10);
 
 /// Everything that a plan of episodes depends on.
-pub struct Planner<'a> {
+pub(crate) struct Planner<'a> {
     pub settings: &'a Settings,
     pub options: &'a Options,
     pub system: &'a Capabilities,

@@ -21,7 +21,7 @@ pub(super) struct Scope<'a> {
 }
 
 /// Checks that the episodes of a plan exist and can run.
-pub fn validate(
+pub(crate) fn validate(
     entries: &[Entry],
     settings: &Settings,
     kinds: KindSet,

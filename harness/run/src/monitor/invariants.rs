@@ -117,7 +117,7 @@ impl InvariantMonitor {
 
 /// Returns whether all `nodes` answered and each group's members have the same applied index, which means
 /// that all of them were compared.
-pub fn have_converged(views: &BTreeMap<NodeId, NodeView>, nodes: &[NodeId]) -> bool {
+pub(crate) fn have_converged(views: &BTreeMap<NodeId, NodeView>, nodes: &[NodeId]) -> bool {
     let mut applied: BTreeMap<u32, u64> = BTreeMap::new();
     nodes.iter().all(|node| {
         views.get(node).is_some_and(|view| {

@@ -23,7 +23,7 @@ const WAITING_MAX: usize = 1 << 16;
 const TURN: Duration = Duration::from_millis(5);
 
 /// The online checker and its state.
-pub struct OnlineChecker {
+pub(crate) struct OnlineChecker {
     tap: Arc<Tap>,
     online: Online,
     events: u64,
@@ -78,7 +78,7 @@ impl OnlineChecker {
 impl Run<'_> {
     /// Creates a checker for the events recorded from now on, if one was requested and it supports the
     /// workload. It requires unique values that only plain writes set.
-    pub fn online_checker(&self) -> Option<OnlineChecker> {
+    pub(crate) fn online_checker(&self) -> Option<OnlineChecker> {
         let is_supported = self.spec.settings().workload == WorkloadName::REGISTER;
         (is_supported && self.spec.checks.stop_at_violation)
             .then(|| OnlineChecker::of(self.session.recorder.tap(WAITING_MAX)))
@@ -88,7 +88,7 @@ impl Run<'_> {
     ///
     /// # Errors
     /// If a finding could not be logged.
-    pub fn with_online_checker<T>(
+    pub(crate) fn with_online_checker<T>(
         &self,
         cluster: &Cluster,
         checker: Option<OnlineChecker>,

@@ -87,7 +87,7 @@ impl ActionError {
 }
 
 /// Classifies the error of a step on a cluster.
-pub fn cause_of(error: &anyhow::Error) -> Cause {
+pub(crate) fn cause_of(error: &anyhow::Error) -> Cause {
     if error.is::<FailedStart>() { Cause::Cluster } else { Cause::SetUp }
 }
 

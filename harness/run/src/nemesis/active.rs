@@ -25,12 +25,12 @@ struct State {
 
 impl ActiveFaults {
     /// Records the start of a fault.
-    pub fn begins(&self) {
+    pub(crate) fn begins(&self) {
         self.state.locked().in_force += 1;
     }
 
     /// Records the end of a fault.
-    pub fn ends(&self) {
+    pub(crate) fn ends(&self) {
         let mut state = self.state.locked();
         state.in_force = state.in_force.checked_sub(1).expect("only an active fault can end");
         state.last_end = Some(Instant::now());

@@ -28,7 +28,7 @@ use crate::nemesis::action_error::fail;
 
 /// The timeout of a change with no other fault active: 100 times the usual duration, to allow for a busy
 /// machine.
-pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long undoing is retried after the last planned fault. It is then left to the end of the run, when the
 /// cluster is healed.
 const UNDO_TIME_MAX: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ const PLANNED_FOR_ONE_SUCCESS: usize = 3;
 
 /// Runs the admin faults of one kind.
 #[derive(Clone, Copy)]
-pub struct Changes<'a> {
+pub(crate) struct Changes<'a> {
     /// The run's plan.
     pub plan: &'a Plan,
     /// The cluster.
@@ -62,7 +62,7 @@ pub struct Changes<'a> {
 
 /// A change that could not be undone yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pending {
+pub(crate) struct Pending {
     /// Its number in the plan.
     pub fault: usize,
     /// Whether the change was verified.

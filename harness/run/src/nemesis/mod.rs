@@ -4,7 +4,7 @@
 //! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own. `background` runs the
 //! system's maintenance actions beside either. `manual` takes the faults of a local cluster, which has no plan.
 
-pub mod action_error;
+pub(crate) mod action_error;
 pub mod active;
 pub mod admin;
 mod background;
@@ -32,8 +32,8 @@ use ordeal_workload::Clients;
 use self::active::ActiveFaults;
 use self::admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
 use self::schedule::{ScheduleError, TimedFaults};
-pub use self::tolerated::make_tolerated;
-pub use self::trigger::check_triggers;
+pub(crate) use self::tolerated::make_tolerated;
+pub(crate) use self::trigger::check_triggers;
 use super::Run;
 use crate::episodes;
 
@@ -134,9 +134,8 @@ impl Run<'_> {
             threads.push(scope.spawn(|| {
                 let log = FaultLog { events: &self.session.events, now_ns: &now_ns };
                 let entries = self.spec.entries.clone();
-                let schedule =
-                    TimedFaults::of_entries(self.spec.settings(), entries, target, log, &active_faults)
-                        .without(self.spec.excluded);
+                let schedule = TimedFaults::new(self.spec.settings(), entries, target, log, &active_faults)
+                    .without(self.spec.excluded);
                 ended(schedule.run(start, self.session.stop).map(|()| None))
             }));
             threads.into_iter().map(|thread| thread.join().ok()).collect()

@@ -11,7 +11,7 @@ use super::target::FaultTarget;
 
 /// The resolved victims of a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub(crate) struct Found {
     /// The nodes.
     pub nodes: Vec<NodeId>,
     /// Whether the nodes have the requested role. Otherwise they are fallbacks.

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use ordeal_base::latch::Latch;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::units::millis;
-use ordeal_cluster::{Action, NodeState, NotVerified};
+use ordeal_cluster::{Action, NodeState};
 use ordeal_lab::{Impairment, all_links};
-use ordeal_plan::{Entry, Fault, Item, KindSet, Plan, Settings, Trigger, Victims};
+use ordeal_plan::{Entry, Fault, Item, KindSet, Settings, Trigger, Victims};
 use ordeal_results::artifacts::fault_log::FaultLog;
 use ordeal_results::artifacts::{EventLog, StoreError};
 use ordeal_system::faults::{Driver, Effect};
@@ -22,7 +22,7 @@ use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, has_expired, note_strike};
 
 /// A schedule in progress.
-pub struct TimedFaults<'a> {
+pub(crate) struct TimedFaults<'a> {
     settings: &'a Settings,
     /// A fault's number is its position here.
     entries: Vec<Entry>,
@@ -50,24 +50,7 @@ enum Step {
 }
 
 impl<'a> TimedFaults<'a> {
-    /// Creates a schedule.
-    pub fn new(
-        plan: &'a Plan,
-        target: &'a dyn FaultTarget,
-        events: &'a EventLog,
-        now_ns: &'a (dyn Fn() -> u64 + Sync),
-        active_faults: &'a ActiveFaults,
-    ) -> Self {
-        TimedFaults::of_entries(
-            &plan.settings,
-            plan.entries.clone(),
-            target,
-            FaultLog { events, now_ns },
-            active_faults,
-        )
-    }
-
-    pub(super) fn of_entries(
+    pub(super) fn new(
         settings: &'a Settings,
         entries: Vec<Entry>,
         target: &'a dyn FaultTarget,
@@ -88,7 +71,7 @@ impl<'a> TimedFaults<'a> {
     /// undoes the active ones immediately.
     ///
     /// # Errors
-    /// At the first fault that could not be verified. Active faults are then left to [`heal_all`].
+    /// At the first fault that could not be verified. Active faults are then left to [`heal`].
     pub fn run(mut self, start: Instant, stop: &Latch) -> Result<(), ScheduleError> {
         let time = Duration::from_millis(self.settings.time_ms);
         let mut agenda = beginnings(&self.entries);
@@ -220,20 +203,8 @@ fn beginnings(entries: &[Entry]) -> BTreeSet<Due> {
     agenda
 }
 
-/// Heals the cluster: clears remaining faults, restores links, and resumes and starts nodes. Continues after
-/// a failure, to heal as much as possible, and returns all failures.
-///
-/// # Errors
-/// If the event log cannot be written.
-pub fn heal_all(
-    target: &dyn FaultTarget,
-    events: &EventLog,
-    now_ns: &dyn Fn() -> u64,
-) -> Result<Vec<NotVerified>, StoreError> {
-    Ok(heal(target, events, now_ns, &|_| false)?.into_iter().map(|error| error.reason).collect())
-}
-
-/// Like [`heal_all`], with the cause of each failure, and without the failures that are excused.
+/// Heals the cluster: clears remaining faults, restores links, and resumes and starts nodes. Continues after a failure,
+/// to heal as much as possible, and returns the failures that are not excused.
 pub fn heal(
     target: &dyn FaultTarget,
     events: &EventLog,

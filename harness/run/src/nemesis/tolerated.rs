@@ -6,7 +6,7 @@ use ordeal_plan::faults::packets::Packets;
 use ordeal_system::Capabilities;
 
 /// Replaces a fault that the system rules out with a similar one of the same kind.
-pub fn make_tolerated(fault: &mut Fault, capabilities: &Capabilities) {
+pub(crate) fn make_tolerated(fault: &mut Fault, capabilities: &Capabilities) {
     let victims = fault.victims_or_empty().clone();
     if let Some(&Packets { reach, mut impairment, seed, .. }) = fault.parameters()
         && impairment.corrupt_per_mille > 0

@@ -11,7 +11,7 @@ use ordeal_system::leaders;
 use super::target::FaultTarget;
 
 /// The reason recorded for a fault whose trigger never fired.
-pub const TRIGGER_NOT_FIRED: &str = "its trigger never fired";
+pub(crate) const TRIGGER_NOT_FIRED: &str = "its trigger never fired";
 
 /// The interval at which triggers are polled.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -36,7 +36,7 @@ pub struct Watch {
 
 impl Watch {
     /// Returns whether the trigger has fired.
-    pub fn has_fired(&mut self, start_trigger: Option<&Trigger>, target: &dyn FaultTarget) -> bool {
+    pub(crate) fn has_fired(&mut self, start_trigger: Option<&Trigger>, target: &dyn FaultTarget) -> bool {
         match start_trigger {
             None => true,
             Some(Trigger::Event(event)) => self.has_seen(event, target),
@@ -97,7 +97,12 @@ impl Watch {
 ///
 /// A trigger expires when the run's time is over. The exception is a count of operations, which is how a stored schedule
 /// places its faults: a replay that is slower than the original is extended while it can still reach the count.
-pub fn has_expired(trigger: Option<&Trigger>, answered: u64, elapsed: Duration, time: Duration) -> bool {
+pub(crate) fn has_expired(
+    trigger: Option<&Trigger>,
+    answered: u64,
+    elapsed: Duration,
+    time: Duration,
+) -> bool {
     if elapsed < time {
         return false;
     }
@@ -112,7 +117,7 @@ pub fn has_expired(trigger: Option<&Trigger>, answered: u64, elapsed: Duration, 
 }
 
 /// Counts a fault that an event has triggered.
-pub fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &Fault) {
+pub(crate) fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &Fault) {
     if let Some(cluster) = target.cluster() {
         let moment = Hit::moment(hit.pattern.kind, hit.is_starting);
         cluster.hub().struck(&hit.pattern.class(), format!("{moment} {}", fault.label()));
@@ -120,7 +125,7 @@ pub fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &Fault) {
 }
 
 /// Refuses an event trigger that a system can never fire on a network backend. Only Maelstrom nodes are routed.
-pub fn check_triggers(
+pub(crate) fn check_triggers(
     entries: &[Entry],
     nodes: u32,
     has_leader_probe: bool,

@@ -228,7 +228,7 @@ fn log_uniform(range: Range<f64>, rng: &mut Pcg64Mcg) -> u32 {
 
 impl TestSpec {
     /// Describes the conditions in one line, if they were drawn or the run has a mix.
-    pub fn describe_conditions(&self, faults: &str) -> Option<String> {
+    pub(crate) fn describe_conditions(&self, faults: &str) -> Option<String> {
         let TestSpec { settings, options, .. } = self;
         if options.mix.is_none() && !Variation::OF_RUNS.iter().any(|variation| options.varies(*variation)) {
             return None;

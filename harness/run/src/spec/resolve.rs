@@ -360,7 +360,7 @@ impl Request {
         ensure!(
             !is_online || settings.workload == WorkloadName::REGISTER,
             "--stop-at-violation: workload {} cannot be checked online\nhint: use --workload register",
-            settings.workload.to_string()
+            settings.workload
         );
         Ok(())
     }

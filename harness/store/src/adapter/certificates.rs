@@ -54,7 +54,7 @@ impl Certificates {
     }
 
     /// Generates certificates for one run.
-    pub fn temporary(nodes: &[NodeId]) -> anyhow::Result<Certificates> {
+    pub(crate) fn temporary(nodes: &[NodeId]) -> anyhow::Result<Certificates> {
         let parent = TempDir::with_prefix("ordeal-tls-").context("create a directory for certificates")?;
         let Certificates { dir, .. } = Certificates::open(&parent.path().join("tls"), nodes)?;
         Ok(Certificates { dir, _temporary: Some(parent) })

@@ -82,7 +82,7 @@ pub struct Layout {
 impl Layout {
     /// One group on all nodes. With a single shard a client opens one session, which keeps message counts
     /// simple.
-    pub const ONE: Layout = Layout { groups: 1, replicas: None, shards: 1 };
+    pub(crate) const ONE: Layout = Layout { groups: 1, replicas: None, shards: 1 };
 
     /// Whether shards can migrate.
     pub(super) const fn is_sharded(self) -> bool {

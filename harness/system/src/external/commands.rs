@@ -58,7 +58,7 @@ pub struct TestCommand {
 }
 
 /// The commands of each template.
-pub type Templates = BTreeMap<String, Vec<TestCommand>>;
+pub(crate) type Templates = BTreeMap<String, Vec<TestCommand>>;
 
 impl Kind {
     pub fn of(name: &str) -> Option<Kind> {

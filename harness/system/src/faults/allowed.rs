@@ -7,7 +7,7 @@ use crate::NodeRole;
 
 /// The value of `faults` in a system file.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub struct AllowedFaults {
+pub(crate) struct AllowedFaults {
     /// All kinds that may hit the nodes.
     permitted: KindSet,
     /// Those that the list names.
@@ -15,7 +15,7 @@ pub struct AllowedFaults {
 }
 
 /// The things that the nodes of a role have, and that some faults need.
-pub struct Equipment {
+pub(crate) struct Equipment {
     pub has_disk: bool,
     pub has_clocks: bool,
     pub has_admin_api: bool,
@@ -70,14 +70,14 @@ impl AllowedFaults {
     }
 
     /// Returns whether the names of base kinds describe the list in full.
-    pub fn has_only_whole_families(self) -> bool {
+    pub(crate) fn has_only_whole_families(self) -> bool {
         let listed = self.listed();
         let has_damage = self.permitted.is_empty() || self.permitted.contains(FaultKind::Damage);
         has_damage && listed.iter().all(FaultKind::is_base) && listed.with_families() == self.permitted
     }
 
     /// Returns a role that has only its faults set: those for which its nodes have the equipment.
-    pub fn to_role(mut self, equipment: &Equipment) -> NodeRole {
+    pub(crate) fn to_role(mut self, equipment: &Equipment) -> NodeRole {
         self.permitted = self.permitted.filter(|kind| match kind.family() {
             FaultKind::Power | FaultKind::Disk | FaultKind::Damage => equipment.has_disk,
             FaultKind::Clocks => equipment.has_clocks,

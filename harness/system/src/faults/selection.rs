@@ -56,7 +56,7 @@ impl FaultSelection {
     }
 
     /// Parses the items of a list.
-    pub fn of_items(items: &[&str]) -> Result<FaultSelection, SettingsError> {
+    pub(crate) fn of_items(items: &[&str]) -> Result<FaultSelection, SettingsError> {
         let mut start = None;
         let mut named = KindSet::default();
         let mut excluded = KindSet::default();

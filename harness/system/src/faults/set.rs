@@ -76,7 +76,7 @@ impl KindSet {
     }
 
     /// Adds the whole family of each base kind.
-    pub fn with_families(self) -> KindSet {
+    pub(crate) fn with_families(self) -> KindSet {
         self.union(KindSet::all().filter(|kind| self.contains(kind.family())))
     }
 

@@ -77,7 +77,7 @@ pub trait Client: Send {
 /// The error of an operation that definitely had no effect.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Rejected(pub String);
+pub(crate) struct Rejected(pub String);
 
 impl Op {
     /// Returns an operation without a key.

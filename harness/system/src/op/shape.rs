@@ -27,8 +27,8 @@ enum Stored {
 }
 
 impl Shape {
-    pub const NOTHING: Shape = Shape { stored: Stored::Argument, ..Shape::VALUE };
-    pub const ANY: Shape = Shape { stored: Stored::Optional, ..Shape::VALUE };
+    pub(crate) const NOTHING: Shape = Shape { stored: Stored::Argument, ..Shape::VALUE };
+    pub(crate) const ANY: Shape = Shape { stored: Stored::Optional, ..Shape::VALUE };
     pub const VALUE: Shape = Shape::new("any JSON", |_, _| true);
     pub const INTEGER: Shape = Shape::new("an integer", |value, _| value.is_i64());
     pub const INTEGER_OR_NULL: Shape =

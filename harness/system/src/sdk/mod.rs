@@ -369,7 +369,7 @@ impl Outlet {
     }
 
     /// Returns the outlet as a container sees it, and the mounts that this needs.
-    pub fn in_container(&self) -> (Outlet, Vec<Mount>) {
+    pub(crate) fn in_container(&self) -> (Outlet, Vec<Mount>) {
         let mount = |source: &Path, target: &str| Mount {
             source: Some(source.to_owned()),
             target: target.into(),

@@ -38,7 +38,7 @@ impl Tail {
     }
 
     /// Returns how often the file has been opened from here.
-    pub fn opens(&self) -> u64 {
+    pub(crate) fn opens(&self) -> u64 {
         self.opens
     }
 

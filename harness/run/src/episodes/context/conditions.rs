@@ -95,7 +95,7 @@ impl Context<'_> {
     }
 
     /// Brings about the conditions of the current episode.
-    pub fn apply_conditions(&mut self) -> Step {
+    pub(crate) fn apply_conditions(&mut self) -> Step {
         for (&node, &ms) in self.cluster.nodes().iter().zip(&self.conditions.syncs_ms) {
             self.cluster.disks().set_sync_latency(node, Duration::from_millis(ms.into()));
         }
@@ -118,7 +118,7 @@ impl Context<'_> {
 
     /// Lets the last faults of an episode last for as long as its waits are stretched, and restores the links one by one
     /// if it is to. The deadline may cut this short.
-    pub fn wind_down(&mut self) -> Step {
+    pub(crate) fn wind_down(&mut self) -> Step {
         if self.conditions.stretch() > 1.0 && !self.injector.active().is_empty() {
             self.wait(1.0 - 1.0 / self.conditions.stretch())?;
         }
@@ -137,14 +137,14 @@ impl Context<'_> {
     }
 
     /// Lets silent clients read. Only a read can show that an idle node has missed something.
-    pub fn end_silence(&self) {
+    pub(crate) fn end_silence(&self) {
         if self.conditions.load == Silence {
             self.load.set_level(Reads);
         }
     }
 
     /// Lets all clients send again, while the other conditions last.
-    pub fn resume_load(&self) {
+    pub(crate) fn resume_load(&self) {
         self.load.set_level(Full);
     }
 
@@ -152,7 +152,7 @@ impl Context<'_> {
         self.name == LONG_OUTAGE && self.is_dependency()
     }
 
-    pub fn end_conditions(&mut self) {
+    pub(crate) fn end_conditions(&mut self) {
         self.conditions = Conditions::default();
         self.load.set_level(Full);
         for &node in self.cluster.nodes() {
@@ -162,17 +162,17 @@ impl Context<'_> {
 
     /// Waits for something that needs writes, whatever the load. Clients that are pinned to the episode's leader keep
     /// the reduced load, so that it can stay idle once it is cut off.
-    pub fn with_writes<T>(&self, wait: impl FnOnce() -> T) -> T {
+    pub(crate) fn with_writes<T>(&self, wait: impl FnOnce() -> T) -> T {
         self.with_demand(Demand::Except(self.leader), wait)
     }
 
     /// Like [`Context::with_writes`], but the leader's clients write too.
-    pub fn with_all_writers<T>(&self, wait: impl FnOnce() -> T) -> T {
+    pub(crate) fn with_all_writers<T>(&self, wait: impl FnOnce() -> T) -> T {
         self.with_demand(Demand::All, wait)
     }
 
     /// Like [`Context::with_writes`], but sends no write to any other node, if that is possible.
-    pub fn with_writes_at<T>(&self, node: NodeId, wait: impl FnOnce() -> T) -> T {
+    pub(crate) fn with_writes_at<T>(&self, node: NodeId, wait: impl FnOnce() -> T) -> T {
         match self.leaders.is_single() && self.clients.has_pinned_writers(node) {
             true => self.with_demand(Demand::At(node), wait),
             false => self.with_writes(wait),

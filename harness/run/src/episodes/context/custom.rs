@@ -14,7 +14,7 @@ use crate::nemesis::action_error::ScheduleError;
 
 impl Context<'_> {
     /// Refuses a fault that an episode cannot inject.
-    pub fn check_fault(&self, fault: &Fault) -> Step {
+    pub(crate) fn check_fault(&self, fault: &Fault) -> Step {
         if fault.kind.driver() != Driver::Injector {
             let hint = "use a built-in episode or a schedule for it";
             return Err(self.refuse(&format!("`{fault}` is not a fault that an episode can inject"), hint));
@@ -23,7 +23,7 @@ impl Context<'_> {
     }
 
     /// Refuses nodes that the cluster does not have.
-    pub fn check_nodes(&self, nodes: &[NodeId]) -> Step {
+    pub(crate) fn check_nodes(&self, nodes: &[NodeId]) -> Step {
         let all = self.cluster.all_nodes();
         match nodes.iter().find(|node| self.is_custom && !all.contains(node)) {
             Some(node) => {
@@ -34,7 +34,7 @@ impl Context<'_> {
     }
 
     /// Returns the reason to skip a fault if other nodes have replaced the victims that it names.
-    pub fn check_victims(&self, asked: &Fault, resolved: &Fault) -> Result<(), String> {
+    pub(crate) fn check_victims(&self, asked: &Fault, resolved: &Fault) -> Result<(), String> {
         if self.is_custom
             && let Some(Victims::Nodes(named)) = &asked.victims
             && let Some(node) = named.iter().find(|node| !resolved.nodes().contains(node))
@@ -45,7 +45,7 @@ impl Context<'_> {
     }
 
     /// Handles a restart in a run that allows no crashes.
-    pub fn skip_restart(&self) -> Step {
+    pub(crate) fn skip_restart(&self) -> Step {
         let hint = "allow one of them, and list it in `Nemesis::needs`";
         match self.is_custom {
             true => {
@@ -56,7 +56,7 @@ impl Context<'_> {
     }
 
     /// Records that a call had no effect. The episode goes on.
-    pub fn note_no_effect(&self, description: &str) {
+    pub(crate) fn note_no_effect(&self, description: &str) {
         if self.is_custom {
             self.not_reached(description);
         }

@@ -24,7 +24,7 @@ const UNIT_FLOOR: Duration = Duration::from_millis(50);
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub struct Failover {
+pub(crate) struct Failover {
     given: Option<Duration>,
     /// Sorted.
     measured: Vec<Duration>,
@@ -63,12 +63,12 @@ impl Failover {
         self.given.is_some() || !self.measured.is_empty()
     }
 
-    pub fn is_possible(&self) -> bool {
+    pub(crate) fn is_possible(&self) -> bool {
         self.is_possible
     }
 
     /// Unless `is_observable`, the system may well have failovers, so its faults must outlast common timeouts.
-    pub fn begin_episode(&mut self, rng: &mut Pcg64Mcg, is_observable: bool) {
+    pub(crate) fn begin_episode(&mut self, rng: &mut Pcg64Mcg, is_observable: bool) {
         let least = if is_observable { MEASURED_BOUNDS.0 } else { UNOBSERVED_UNIT_MIN };
         let drawn =
             self.speed.shorten(least, UNIT_FLOOR).mul_f64(rng.random_range(0.0..SPREAD_DOUBLINGS).exp2());
@@ -78,7 +78,7 @@ impl Failover {
     }
 
     /// Returns whether another attempt to find a failover is worth its time.
-    pub fn needs_measurement(&self) -> bool {
+    pub(crate) fn needs_measurement(&self) -> bool {
         let spent: Duration = self.attempts.iter().sum();
         self.is_possible && self.given.is_none() && self.measured.is_empty() && spent < self.run_time / 3
     }
@@ -88,7 +88,7 @@ impl Failover {
     }
 
     /// Returns how long an attempt lasts if the fault changes nothing, and if it has certainly hit a leader.
-    pub fn attempt_limits(&self) -> (Duration, Duration) {
+    pub(crate) fn attempt_limits(&self) -> (Duration, Duration) {
         let longest = (self.run_time / 3).clamp(ATTEMPT_MIN, MEASURED_BOUNDS.1);
         let growth = 1.3_f64.powf(self.attempts.len() as f64);
         let first = self.speed.shorten((self.run_time / 12).max(ATTEMPT_MIN), ATTEMPT_MIN / 2);
@@ -100,16 +100,16 @@ impl Failover {
     }
 
     /// Takes the time after a crash as the unit until there is a better one. Closed connections may have shortened it.
-    pub fn note_rough(&mut self, time: Duration) {
+    pub(crate) fn note_rough(&mut self, time: Duration) {
         self.drawn = self.bounded(time);
     }
 
-    pub fn note_leaderless(&mut self, waited: Duration) {
+    pub(crate) fn note_leaderless(&mut self, waited: Duration) {
         self.attempts.push(waited);
     }
 
     /// Returns the longest time for which a leader was gone without a successor.
-    pub fn longest_leaderless(&self) -> Option<Duration> {
+    pub(crate) fn longest_leaderless(&self) -> Option<Duration> {
         self.attempts.iter().max().copied()
     }
 }

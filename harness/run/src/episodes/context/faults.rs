@@ -38,7 +38,7 @@ impl Context<'_> {
     }
 
     /// Injects a fault that the episode can do without.
-    pub fn try_inject(&mut self, fault: &Fault) -> Step<FaultId> {
+    pub(crate) fn try_inject(&mut self, fault: &Fault) -> Step<FaultId> {
         let id = self.next_id();
         match (&self.run.audit, fault.kind.family()) {
             (Some(audit), FaultKind::Damage) => audit.suspend(),
@@ -77,7 +77,7 @@ impl Context<'_> {
         }
     }
 
-    pub fn is_active(&self, fault: FaultId) -> bool {
+    pub(crate) fn is_active(&self, fault: FaultId) -> bool {
         self.injector.name(fault.0).is_some()
     }
 
@@ -98,7 +98,7 @@ impl Context<'_> {
         }
     }
 
-    pub fn note_verified(&mut self, kind: FaultKind, evidence: String) {
+    pub(crate) fn note_verified(&mut self, kind: FaultKind, evidence: String) {
         self.note(evidence);
         self.has_fault = true;
         if kind.is_base() || kind.is_graceful() {
@@ -106,19 +106,19 @@ impl Context<'_> {
         }
     }
 
-    pub fn next_id(&self) -> FaultId {
+    pub(crate) fn next_id(&self) -> FaultId {
         FaultId(self.injector.log.next_number())
     }
 
     /// Draws one fault as the uniform strategy would.
-    pub fn sample(&mut self, kind: FaultKind) -> Fault {
+    pub(crate) fn sample(&mut self, kind: FaultKind) -> Fault {
         let mut rng = self.rng.clone();
         let fault = self.sample_with(kind, &mut rng);
         self.rng = rng;
         fault
     }
 
-    pub fn sample_with(&self, kind: FaultKind, rng: &mut Pcg64Mcg) -> Fault {
+    pub(crate) fn sample_with(&self, kind: FaultKind, rng: &mut Pcg64Mcg) -> Fault {
         let mut settings =
             Settings { seed: rng.random(), faults: vec![kind], time_ms: 30_000, ..self.settings.clone() };
         let aims_outward =
@@ -160,21 +160,21 @@ impl Context<'_> {
         self.undo(crash)
     }
 
-    pub fn cut_power(&mut self, nodes: &[NodeId]) -> Step<FaultId> {
+    pub(crate) fn cut_power(&mut self, nodes: &[NodeId]) -> Step<FaultId> {
         let loss = draw_loss(&mut self.rng);
         self.log_stalls()?;
         self.inject(&Fault::power(Victims::Nodes(nodes.to_vec()), loss))
     }
 
     /// Makes syncs hang until they are released or the node loses power.
-    pub fn stall_syncs(&mut self, nodes: &[NodeId]) {
+    pub(crate) fn stall_syncs(&mut self, nodes: &[NodeId]) {
         for &node in nodes {
             self.cluster.disks().hold_sync(node, Some(1));
             self.stalled.insert(node, self.run.session.now_ns());
         }
     }
 
-    pub fn release_syncs(&mut self) -> Step {
+    pub(crate) fn release_syncs(&mut self) -> Step {
         self.log_stalls()?;
         for &node in self.cluster.nodes() {
             self.cluster.disks().hold_sync(node, None);
@@ -218,11 +218,11 @@ impl Context<'_> {
 
     /// Delays every link by one [`HOP`] if packet faults are allowed, so that messages can be caught in
     /// flight.
-    pub fn slow_links(&mut self) -> Step {
+    pub(crate) fn slow_links(&mut self) -> Step {
         self.delay_links(HOP)
     }
 
-    pub fn delay_links(&mut self, delay: f64) -> Step {
+    pub(crate) fn delay_links(&mut self, delay: f64) -> Step {
         if !self.allows(FaultKind::Packets) {
             return Ok(());
         }
@@ -235,19 +235,19 @@ impl Context<'_> {
     }
 
     /// Returns whether the role under attack takes graceful stops, and has not ignored one.
-    pub fn can_stop(&self) -> bool {
+    pub(crate) fn can_stop(&self) -> bool {
         let is_allowed = FaultKind::Kill.graceful_form().is_some_and(|stop| self.kinds().contains(stop));
         is_allowed && !self.has_outlasted_grace(self.role())
     }
 
-    pub fn can_reset(&self) -> bool {
+    pub(crate) fn can_reset(&self) -> bool {
         self.cluster.nodes().len() > 1
             && self.allows(FaultKind::Packets)
             && self.cluster.lab().kind() == LabKind::Kernel
     }
 
     /// Resets the connections between a node and its peers, even on links that are blocked.
-    pub fn reset_connections(&mut self, node: NodeId) -> Step {
+    pub(crate) fn reset_connections(&mut self, node: NodeId) -> Step {
         let (mut links, since_ns) = (all_links(&self.cluster.all_nodes()), self.run.session.now_ns());
         links.retain(|link| link.from == node);
         match self.cluster.network().reset_connections(&links) {
@@ -261,7 +261,7 @@ impl Context<'_> {
     }
 
     /// Makes blocked links drop packets for the rest of the episode, if partitions are allowed.
-    pub fn prefer_drops(&mut self) {
+    pub(crate) fn prefer_drops(&mut self) {
         self.drops = self.allows(FaultKind::Partition);
     }
 
@@ -287,7 +287,7 @@ impl Context<'_> {
     }
 
     /// Like [`Context::block`], for links of any role.
-    pub fn block_links(&mut self, links: BTreeSet<Link>) -> Step {
+    pub(crate) fn block_links(&mut self, links: BTreeSet<Link>) -> Step {
         if links == self.blocked.0 {
             return Ok(());
         }
@@ -314,7 +314,7 @@ impl Context<'_> {
         previous.map_or(Ok(()), |fault| self.undo(fault))
     }
 
-    pub fn count_deposed_reads(&mut self) {
+    pub(crate) fn count_deposed_reads(&mut self) {
         if let Some((node, before)) = self.deposed.take() {
             *self.run.coverage.locked().deposed_leader_reads.get_or_insert(0) +=
                 self.clients.reads_sent(node) - before;
@@ -323,7 +323,7 @@ impl Context<'_> {
 }
 
 /// Draws what a power loss does to unsynced data. Mostly it loses all.
-pub fn draw_loss(rng: &mut Pcg64Mcg) -> Loss {
+pub(crate) fn draw_loss(rng: &mut Pcg64Mcg) -> Loss {
     let seed = rng.random::<u32>().into();
     let torn = Loss { keep_percent: rng.random_range(20..=80), torn: Torn::Sector, seed };
     if rng.random_bool(0.4) { torn } else { Loss::ALL }

@@ -22,7 +22,7 @@ const TRAILING_ENTRIES: u64 = 40;
 /// The longest wait for the next snapshot of a node that has taken one.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(3);
 /// Up to this many writes fit into any episode.
-pub const SHORT_LAG_MAX: u64 = 1_000;
+pub(crate) const SHORT_LAG_MAX: u64 = 1_000;
 /// More writes would take the time of a whole run.
 const LAG_MAX: u64 = 20_000;
 const LONG_FILL_TIME: Duration = Duration::from_secs(20);
@@ -37,7 +37,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Context<'_> {
     /// Writes until `node` has compacted entries that an absent follower lacks, if it takes snapshots often enough.
-    pub fn compact_log(&mut self, node: NodeId) -> Step {
+    pub(crate) fn compact_log(&mut self, node: NodeId) -> Step {
         let left_at = self.view(node).map_or(0, |view| view.last);
         let writes_before = self.clients.writes();
         self.commit(TRAILING_ENTRIES)?;
@@ -48,7 +48,7 @@ impl Context<'_> {
     }
 
     /// Adds to the `missed` writes until they exceed the declared lag. Returns whether that was possible.
-    pub fn outrun_log(&mut self, node: NodeId, missed: u64) -> Step<bool> {
+    pub(crate) fn outrun_log(&mut self, node: NodeId, missed: u64) -> Step<bool> {
         let lag = self.capabilities.snapshot_lag;
         if lag == 0 || !self.capabilities.takes_probe_writes || !self.can_outrun_log() {
             return Ok(false);
@@ -59,7 +59,7 @@ impl Context<'_> {
     }
 
     /// Returns whether there is time for the writes after which a follower needs a snapshot.
-    pub fn can_outrun_log(&self) -> bool {
+    pub(crate) fn can_outrun_log(&self) -> bool {
         // A trap would hold a call for all that time, and other fault kinds come first.
         let is_busy = self.trap.is_some() || self.allowance.waiting_kinds > 0;
         // Earlier fills show that another takes less.
@@ -75,7 +75,7 @@ impl Context<'_> {
     }
 
     /// Returns why a follower cannot be made to need a snapshot in this run, if that is so.
-    pub fn lag_obstacle(&self) -> Option<String> {
+    pub(crate) fn lag_obstacle(&self) -> Option<String> {
         let lag = self.capabilities.snapshot_lag;
         (lag > LAG_MAX)
             .then(|| format!("a snapshot needs {lag} writes, and an episode sends at most {LAG_MAX}"))

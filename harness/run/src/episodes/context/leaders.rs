@@ -8,7 +8,7 @@ use ordeal_system::NodeView;
 
 /// The harness's knowledge of who leads.
 #[derive(Clone)]
-pub struct Leaders {
+pub(crate) struct Leaders {
     pub has_probe: bool,
     /// Whether several nodes led before the first fault, one for each shard.
     pub is_sharded: bool,
@@ -44,7 +44,7 @@ impl Leaders {
     }
 
     /// Returns whether the cluster has one leader, which a probe names.
-    pub fn is_single(&self) -> bool {
+    pub(crate) fn is_single(&self) -> bool {
         self.has_probe && self.others.is_empty()
     }
 }

@@ -24,7 +24,7 @@ const CONVERGENCE_TIME: Duration = Duration::from_secs(10);
 
 impl Context<'_> {
     /// Waits for nodes to catch up, and returns whether one of them still gives wrong answers that others do not.
-    pub fn has_wrong_markers(&self, recovered: &[NodeId]) -> bool {
+    pub(crate) fn has_wrong_markers(&self, recovered: &[NodeId]) -> bool {
         !self.divergent_nodes(recovered, CATCH_UP_FAILOVERS * self.failover()).is_empty()
     }
 

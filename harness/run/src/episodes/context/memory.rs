@@ -9,7 +9,7 @@ use super::Context;
 
 impl Context<'_> {
     /// Takes the failover time from an earlier run with the same settings. A run of all episodes measures it anyway.
-    pub fn recall_failover(&mut self) {
+    pub(crate) fn recall_failover(&mut self) {
         if !self.failover.needs_measurement() || !self.run.spec.options.varies(Variation::Episodes) {
             return;
         }
@@ -19,7 +19,7 @@ impl Context<'_> {
         }
     }
 
-    pub fn remember_failover(&self) {
+    pub(crate) fn remember_failover(&self) {
         let Some(time_ms) = self.run.coverage.locked().failover_ms else { return };
         let key = self.timing_key();
         self.cluster.hub().with_own(|own| own.failovers_ms.insert(key, time_ms));

@@ -88,7 +88,7 @@ pub struct Sides {
 
 /// The facts about one episode.
 #[derive(Default)]
-pub struct Findings {
+pub(crate) struct Findings {
     /// The verified faults and the observations, in order.
     pub(super) evidence: Vec<String>,
     /// The first thing that the episode relied on and that did not happen.

@@ -14,20 +14,20 @@ use super::Context;
 use super::failover::Failover;
 
 /// Returns the settings as a script sees them. They have only the families whose base kind it may inject.
-pub fn script_settings(settings: &Settings, kinds: KindSet) -> Settings {
+pub(crate) fn script_settings(settings: &Settings, kinds: KindSet) -> Settings {
     let mut narrowed = settings.clone();
     narrowed.faults.retain(|&family| kinds.can_inject(family));
     narrowed
 }
 
 /// Like [`script_settings`], for a script that attacks one role.
-pub fn settings_of(role: &NodeRole, settings: &Settings, kinds: KindSet) -> Settings {
+pub(crate) fn settings_of(role: &NodeRole, settings: &Settings, kinds: KindSet) -> Settings {
     let nodes = role.nodes.len().try_into().unwrap_or(settings.nodes);
     Settings { nodes, ..script_settings(settings, kinds.intersection(role.kinds())) }
 }
 
 /// Returns the position of the role whose failover time is the unit of all waits.
-pub fn timed_role(roles: &[NodeRole]) -> usize {
+pub(crate) fn timed_role(roles: &[NodeRole]) -> usize {
     let can_fail =
         |role: &NodeRole| ["kill", "pause", "partition", "packets"].iter().any(|kind| role.allows(kind));
     let failing_over =
@@ -47,24 +47,24 @@ impl<'a> Context<'a> {
     }
 
     /// Returns whether other roles connect to the role, and have no replica to turn to.
-    pub fn is_dependency(&self) -> bool {
+    pub(crate) fn is_dependency(&self) -> bool {
         !self.role().fails_over && self.cluster.network().traffic().serves_others(&self.nodes)
     }
 
     /// Returns whether the nodes under attack were seen to talk to another role, and never to each other.
-    pub fn talks_only_to_other_roles(&self) -> bool {
+    pub(crate) fn talks_only_to_other_roles(&self) -> bool {
         let traffic = self.cluster.network().traffic();
         let own = &self.role().nodes;
         traffic.connects(own, self.cluster.nodes()) && !traffic.connects(own, own)
     }
 
     /// Returns whether a stop of one of a role's nodes has ended in SIGKILL.
-    pub fn has_outlasted_grace(&self, role: &NodeRole) -> bool {
+    pub(crate) fn has_outlasted_grace(&self, role: &NodeRole) -> bool {
         role.nodes.iter().any(|&node| self.cluster.supervisor().has_outlasted_grace(node))
     }
 
     /// Runs `body` against the role at `index`. Any other than the timed role borrows that one's failover time.
-    pub fn with_role<T>(&mut self, index: usize, body: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn with_role<T>(&mut self, index: usize, body: impl FnOnce(&mut Self) -> T) -> T {
         let timed = self.role_index;
         if index == timed {
             return body(self);
@@ -86,7 +86,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the links that `is_blocked` selects within the role, and those to other roles that follow from them.
-    pub fn links_where(
+    pub(crate) fn links_where(
         &self,
         nodes: &[NodeId],
         is_blocked: impl Fn(NodeId, NodeId) -> bool,

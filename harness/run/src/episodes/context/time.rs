@@ -20,7 +20,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The terms on which the scheduler lets an episode run.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Allowance {
+pub(crate) struct Allowance {
     /// Whether it must end soon after the run's time at the latest.
     pub must_fit: bool,
     /// Whether it begins after the run's time, so that it must fit into the run's limit instead.
@@ -81,7 +81,7 @@ impl Context<'_> {
     }
 
     /// Returns the time until the deadline.
-    pub fn time_left(&self) -> Duration {
+    pub(crate) fn time_left(&self) -> Duration {
         let left = self.deadline.at.saturating_sub(self.now());
         // A run without any fault would decide nothing, so the end of its time does not prevent the first.
         let latest = self.deadline.latest.filter(|_| !self.injected.is_empty());
@@ -99,14 +99,14 @@ impl Context<'_> {
     }
 
     /// Sets the deadline to `time` from now, as far as the run's time allows.
-    pub fn allow(&mut self, time: Duration) {
+    pub(crate) fn allow(&mut self, time: Duration) {
         let end = if self.allowance.is_extension { self.run.time_limit() } else { self.run.time() };
         let latest = self.allowance.must_fit.then(|| end + self.run.time_scale() / OVERRUN_DIVISOR);
         self.deadline = Deadline { at: self.now() + time, latest };
     }
 
     /// Like [`Context::allow`], for a wait that the run's time does not limit.
-    pub fn allow_overrun(&mut self, time: Duration) {
+    pub(crate) fn allow_overrun(&mut self, time: Duration) {
         self.deadline = Deadline { at: self.now() + time, latest: None };
     }
 
@@ -116,7 +116,7 @@ impl Context<'_> {
     }
 
     /// Gives the episode a whole budget, which is shorter while fault kinds wait for their first turn.
-    pub fn renew(&mut self) {
+    pub(crate) fn renew(&mut self) {
         let unit = self.failover();
         let usual =
             (unit * BUDGET.0 + BUDGET.1).min((self.run.time_scale() / 4).max(BUDGET_MIN).max(3 * unit));

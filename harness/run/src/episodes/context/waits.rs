@@ -16,9 +16,9 @@ use rand::RngExt;
 use super::{Context, Halt, Step, TIMEOUT_FAILOVERS};
 
 const POLLS_PER_FAILOVER: u32 = 50;
-pub const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// How often a wait looks at the trap.
-pub const TRAP_INTERVAL: Duration = Duration::from_millis(1);
+pub(crate) const TRAP_INTERVAL: Duration = Duration::from_millis(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Failover times after which a node whose loss has had no effect counts as a follower.
 const QUIET_MAX: f64 = 1.5;
@@ -72,11 +72,11 @@ impl Context<'_> {
     }
 
     /// Lets the faults last for this many failover times, but leaves time for the steps after it.
-    pub fn linger(&self, time: f64) -> Step {
+    pub(crate) fn linger(&self, time: f64) -> Step {
         self.sleep(self.failover().mul_f64(time).min(self.time_left() / 2))
     }
 
-    pub fn wait_up_to(&mut self, time: f64) -> Step {
+    pub(crate) fn wait_up_to(&mut self, time: f64) -> Step {
         let time = self.rng.random_range(0.0..time);
         self.wait(time)
     }
@@ -96,7 +96,7 @@ impl Context<'_> {
     }
 
     /// Like [`Context::until`], for a condition that need not come true. It leaves time for the steps after it.
-    pub fn wait_at_most(&self, limit: f64, mut condition: impl FnMut() -> bool) -> Step {
+    pub(crate) fn wait_at_most(&self, limit: f64, mut condition: impl FnMut() -> bool) -> Step {
         let left = self.time_left().div_duration_f64(self.failover());
         self.until(limit.min(left / 2.0), || condition().then_some(())).or_else(|_| self.wait(0.0))
     }
@@ -156,14 +156,14 @@ impl Context<'_> {
     }
 
     /// Lets these nodes apply what the most advanced of them has applied.
-    pub fn catch_up(&self, nodes: &[NodeId]) -> Step {
+    pub(crate) fn catch_up(&self, nodes: &[NodeId]) -> Step {
         let applied = || nodes.iter().map(|&node| self.applied(node));
         let target = applied().max().flatten();
         self.wait_at_most(TIMEOUT_FAILOVERS, || applied().min().flatten() >= target)
     }
 
     /// Finds the leader that the episode attacks. Of several, that is the first in the episode's order of nodes.
-    pub fn choose_leader(&mut self) -> Step {
+    pub(crate) fn choose_leader(&mut self) -> Step {
         self.leaders.others.clear();
         if !self.leaders.has_probe && !self.role().serves_clients {
             self.leader = self.nodes[0];
@@ -233,7 +233,7 @@ impl Context<'_> {
     }
 
     /// Like [`Context::elected`], for an election that a correct system may refuse.
-    pub fn elected_within(&self, limit: f64, nodes: &[NodeId]) -> Step<NodeId> {
+    pub(crate) fn elected_within(&self, limit: f64, nodes: &[NodeId]) -> Step<NodeId> {
         self.successor(QUIET_MAX.min(limit), limit, nodes).map(|it| it.node)
     }
 
@@ -245,12 +245,12 @@ impl Context<'_> {
     }
 
     /// Waits for a new leader's first commit or, without a probe, its first acknowledgement.
-    pub fn first_commit(&self, leader: NodeId) -> Step {
+    pub(crate) fn first_commit(&self, leader: NodeId) -> Step {
         self.commit_within(self.timeout_failovers(), leader)
     }
 
     /// Like [`Context::first_commit`], for at most this many failover times.
-    pub fn commit_within(&self, limit: f64, leader: NodeId) -> Step {
+    pub(crate) fn commit_within(&self, limit: f64, leader: NodeId) -> Step {
         let progress = || (self.applied(leader), self.clients.writes_acknowledged(leader));
         let (mut index, writes) = progress();
         let has_advanced = || {
@@ -266,7 +266,7 @@ impl Context<'_> {
     }
 
     /// Lets clients send reads to the leader that was replaced, for this many failover times.
-    pub fn read_at_deposed(&self, time: f64) -> Step {
+    pub(crate) fn read_at_deposed(&self, time: f64) -> Step {
         self.wait(time)?;
         let (node, before) = self.last_deposed.ok_or(Halt::NotReached)?;
         match self.clients.reads_sent(node) - before {
@@ -296,7 +296,12 @@ impl Context<'_> {
 
     /// Like [`Context::replaced`] for the episode's leader, which fell silent at `since`, and times the failover.
     /// While the failover time is unknown, this waits far longer. A time that `is_rough` does not end the search.
-    pub fn measure_failover(&mut self, since: Instant, nodes: &[NodeId], is_rough: bool) -> Step<NodeId> {
+    pub(crate) fn measure_failover(
+        &mut self,
+        since: Instant,
+        nodes: &[NodeId],
+        is_rough: bool,
+    ) -> Step<NodeId> {
         // The clients may not notice a failover that closed connections set off, so that proves nothing.
         let is_conclusive = !is_rough || self.leaders.is_certain;
         let needs_measurement = self.failover.needs_measurement() && is_conclusive;
@@ -403,7 +408,7 @@ impl Context<'_> {
         Ok(successor)
     }
 
-    pub fn timeout_failovers(&self) -> f64 {
+    pub(crate) fn timeout_failovers(&self) -> f64 {
         let starting = self.slow_start().saturating_sub(self.cluster.supervisor().since_last_start());
         TIMEOUT_FAILOVERS.max((self.timer(TIMEOUT_MIN) + starting).div_duration_f64(self.failover()))
     }
@@ -414,7 +419,7 @@ impl Context<'_> {
     }
 
     /// Returns those of `nodes` that claim to lead, with their terms.
-    pub fn claims(&self, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {
+    pub(crate) fn claims(&self, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {
         let claim = |&node: &NodeId| self.view(node).filter(|view| view.leads).map(|view| (node, view.term));
         nodes.iter().filter_map(claim).collect()
     }

@@ -35,7 +35,7 @@ pub fn reconfigure(cx: &mut Context<'_>) -> Step {
 }
 
 /// Starts the spare node, lets `body` change the members, and restores them.
-pub fn with_spare(cx: &mut Context<'_>, body: fn(&mut Context<'_>) -> Step) -> Step {
+pub(crate) fn with_spare(cx: &mut Context<'_>, body: fn(&mut Context<'_>) -> Step) -> Step {
     cx.run.audit.iter().for_each(|audit| audit.begin_membership_change());
     let spare = cx.run.spec.settings().spare();
     if let Some(node) = spare {
@@ -155,7 +155,7 @@ fn action_with_crash(cx: &mut Context<'_>) -> Step {
 type Request<'a> = Box<dyn Fn(&Contact) -> Result<(), String> + Sync + 'a>;
 
 /// Draws a change of the members. Returns its node, whether that is added, and the request.
-pub fn draw_change<'a>(cx: &mut Context<'a>) -> Step<(NodeId, bool, Request<'a>)> {
+pub(crate) fn draw_change<'a>(cx: &mut Context<'a>) -> Step<(NodeId, bool, Request<'a>)> {
     let admin = cx.cluster.system().admin().ok_or(Halt::NotReached)?;
     let group = cx.group;
     let (subject, adds) = match cx.run.spec.settings().spare() {
@@ -251,7 +251,7 @@ pub fn transfer(cx: &mut Context<'_>) -> Step {
 }
 
 /// Heals the cluster, and requires that it can transfer the leadership.
-pub fn require_transfer(cx: &mut Context<'_>, to: NodeId) -> Step {
+pub(crate) fn require_transfer(cx: &mut Context<'_>, to: NodeId) -> Step {
     let (admin, group, contact) =
         (cx.cluster.system().admin().ok_or(Halt::NotReached)?, cx.group, contact(cx, 2.0));
     let contact = Contact { deadline: contact.deadline.max(TRANSFER_TIMEOUT_MIN), ..contact };
@@ -259,7 +259,7 @@ pub fn require_transfer(cx: &mut Context<'_>, to: NodeId) -> Step {
 }
 
 /// Moves shards while clients retry old writes, and removes a leader or restarts everything midway.
-pub fn interrupt_migration(cx: &mut Context<'_>) -> Step {
+pub(crate) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
     let shards = cx.run.spec.settings().shards;
     let first = cx.rng.random_range(0..shards);
     cx.clients.lose_replies(true);

@@ -9,7 +9,7 @@ use ordeal_plan::{Fault, FaultKind, Victims};
 use super::super::context::{Context, HOP, Sides, Step};
 
 /// Isolates a leader that keeps accepting writes, then its successor.
-pub fn depose_leader(cx: &mut Context<'_>) -> Step {
+pub(crate) fn depose_leader(cx: &mut Context<'_>) -> Step {
     if cx.coin() {
         cx.prefer_drops();
     }
@@ -29,7 +29,7 @@ pub fn depose_leader(cx: &mut Context<'_>) -> Step {
 }
 
 /// Kills the leader just after it acknowledges a write.
-pub fn crash_leader(cx: &mut Context<'_>) -> Step {
+pub(crate) fn crash_leader(cx: &mut Context<'_>) -> Step {
     let old = cx.leader;
     if cx.nodes.len() > 1 {
         // A guessed failover time may be far too long.
@@ -48,7 +48,7 @@ pub fn crash_leader(cx: &mut Context<'_>) -> Step {
 }
 
 /// Restarts the deciding voter right after its vote, and lets a candidate that missed the election ask again.
-pub fn restart_voter(cx: &mut Context<'_>) -> Step {
+pub(crate) fn restart_voter(cx: &mut Context<'_>) -> Step {
     let sides = cx.sides();
     cx.slow_links()?;
     // A correct voter does not answer while its disk stalls.
@@ -70,7 +70,7 @@ pub fn restart_voter(cx: &mut Context<'_>) -> Step {
 }
 
 /// Delivers a vote after its candidate has moved on to the next term, then lets the others use that term too.
-pub fn late_votes(cx: &mut Context<'_>) -> Step {
+pub(crate) fn late_votes(cx: &mut Context<'_>) -> Step {
     let Sides { leading, pivot, rest } = cx.sides();
     cx.slow_links()?;
     let term = cx.term(cx.leader);
@@ -95,7 +95,7 @@ pub fn late_votes(cx: &mut Context<'_>) -> Step {
 }
 
 /// Lets every node time out, then connects two sides to the same voter at once.
-pub fn competing_candidates(cx: &mut Context<'_>) -> Step {
+pub(crate) fn competing_candidates(cx: &mut Context<'_>) -> Step {
     let Sides { leading, pivot, rest } = cx.sides();
     cx.slow_links()?;
     let term = cx.term(cx.leader);
@@ -127,7 +127,7 @@ pub fn competing_candidates(cx: &mut Context<'_>) -> Step {
 /// Gives a node that lacks committed entries every chance to win: the only voter that has them cannot
 /// campaign, because its clock is slow. The candidate's log is either shorter, or longer but from an older
 /// term.
-pub fn stale_candidate(cx: &mut Context<'_>) -> Step {
+pub(crate) fn stale_candidate(cx: &mut Context<'_>) -> Step {
     let sides = cx.sides();
     let (isolated, voter) = if cx.coin() {
         cx.isolate(&sides.rest)?;
@@ -157,7 +157,7 @@ pub fn stale_candidate(cx: &mut Context<'_>) -> Step {
 
 /// With the leading side isolated, waits for a new leader and blocks every link before it replicates
 /// anything. Returns the winner's side, winner first, and the remaining voter.
-pub fn stop_next_leader(cx: &mut Context<'_>, sides: &Sides) -> Step<(Vec<NodeId>, Vec<NodeId>)> {
+pub(crate) fn stop_next_leader(cx: &mut Context<'_>, sides: &Sides) -> Step<(Vec<NodeId>, Vec<NodeId>)> {
     let mut voters = [&sides.rest[..], &sides.pivot].concat();
     let winner = cx.elected(&voters)?;
     cx.block(|_, _| true)?;

@@ -11,7 +11,7 @@ use super::super::context::{Context, Step};
 const FAULT_FAILOVERS: std::ops::Range<f64> = 0.5..3.0;
 
 /// Leaves the cluster degraded by one fault of the uniform strategy.
-pub fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
+pub(crate) fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
     // A node may not encounter some variants.
     for _ in 0..3 {
         let fault = cx.sample(kind);
@@ -24,7 +24,7 @@ pub fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
 }
 
 /// Kills a node just after writes were acknowledged, and lets the others carry on without it.
-pub fn crash_node(cx: &mut Context<'_>) -> Step {
+pub(crate) fn crash_node(cx: &mut Context<'_>) -> Step {
     let victims = Victims::Nodes(vec![any_node(cx)]);
     // Slow links catch the writes on their way to the other replicas.
     if cx.nodes.len() > 1 && !cx.talks_only_to_other_roles() {
@@ -36,7 +36,7 @@ pub fn crash_node(cx: &mut Context<'_>) -> Step {
 }
 
 /// Pauses a node while the others take writes, and resumes it with requests waiting.
-pub fn pause_node(cx: &mut Context<'_>) -> Step {
+pub(crate) fn pause_node(cx: &mut Context<'_>) -> Step {
     let node = any_node(cx);
     let pause = cx.inject(&Fault::pause(Victims::Nodes(vec![node])))?;
     cx.linger(1.5)?;
@@ -45,7 +45,7 @@ pub fn pause_node(cx: &mut Context<'_>) -> Step {
 }
 
 /// Isolates one minority and then another, so that the second quorum has nodes that missed the latest writes.
-pub fn isolate_minorities(cx: &mut Context<'_>) -> Step {
+pub(crate) fn isolate_minorities(cx: &mut Context<'_>) -> Step {
     if cx.coin() {
         cx.prefer_drops();
     }
@@ -59,7 +59,7 @@ pub fn isolate_minorities(cx: &mut Context<'_>) -> Step {
 }
 
 /// Injects one fault of the kind that the episode is named after.
-pub fn single_fault(cx: &mut Context<'_>) -> Step {
+pub(crate) fn single_fault(cx: &mut Context<'_>) -> Step {
     let mut draw = Draw {
         role: cx.role(),
         leader: cx.leader,

@@ -45,7 +45,7 @@ pub trait Nemesis: Send + Sync {
     fn run(&self, context: &mut Context<'_>) -> Step;
 }
 
-pub struct Episode {
+pub(crate) struct Episode {
     pub(super) name: &'static str,
     weight: usize,
     nodes_min: u32,

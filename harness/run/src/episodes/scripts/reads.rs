@@ -8,7 +8,7 @@ use ordeal_plan::{Fault, FaultKind, Victims};
 use super::super::context::{Context, Step};
 
 /// Pauses the leader past an election, and resumes it with requests waiting and its links blocked.
-pub fn paused_leader(cx: &mut Context<'_>) -> Step {
+pub(crate) fn paused_leader(cx: &mut Context<'_>) -> Step {
     let (old, followers, since) = (cx.leader, cx.others(&[cx.leader]), Instant::now());
     let pause = cx.inject(&Fault::pause(Victims::Nodes(vec![old])))?;
     if followers.len() < 2 {
@@ -26,7 +26,7 @@ pub fn paused_leader(cx: &mut Context<'_>) -> Step {
 }
 
 /// Restarts the followers of an isolated leader. They forget it, and may elect another before it steps down.
-pub fn restart_followers(cx: &mut Context<'_>) -> Step {
+pub(crate) fn restart_followers(cx: &mut Context<'_>) -> Step {
     let minority = cx.sides().leading;
     let majority = cx.others(&minority);
     cx.isolate(&minority)?;
@@ -36,7 +36,7 @@ pub fn restart_followers(cx: &mut Context<'_>) -> Step {
 }
 
 /// Holds back the clock of an isolated leader, so that neither its lease nor its quorum check expires.
-pub fn slow_clock(cx: &mut Context<'_>) -> Step {
+pub(crate) fn slow_clock(cx: &mut Context<'_>) -> Step {
     let (old, minority) = (cx.leader, cx.sides().leading);
     let can_replace = cx.can_split() && cx.failover.is_possible();
     let clock_fault = match cx.sample(FaultKind::Clocks).parameters() {
@@ -57,7 +57,7 @@ pub fn slow_clock(cx: &mut Context<'_>) -> Step {
 }
 
 /// Confirms a paused leader's leadership with replies that were sent before it was replaced.
-pub fn late_confirmation(cx: &mut Context<'_>) -> Step {
+pub(crate) fn late_confirmation(cx: &mut Context<'_>) -> Step {
     let (old, followers) = (cx.leader, cx.others(&[cx.leader]));
     let late = &followers[..cx.nodes.len() / 2];
     // A late reply confirms only the first batch of reads, so that batch must follow the new leader's writes.

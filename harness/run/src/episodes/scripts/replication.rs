@@ -17,7 +17,7 @@ const SHORT_TRANSFER_TIME: Duration = Duration::from_secs(2);
 
 /// Figure 8 of the Raft paper. Two leaders in turn get entries that they cannot replicate. The first returns
 /// and is cut off at its first commit, and the second may then overwrite whatever was not truly committed.
-pub fn figure_8(cx: &mut Context<'_>) -> Step {
+pub(crate) fn figure_8(cx: &mut Context<'_>) -> Step {
     let sides = cx.sides();
     cx.slow_links()?;
     cx.isolate(&sides.leading)?;
@@ -40,7 +40,7 @@ pub fn figure_8(cx: &mut Context<'_>) -> Step {
 
 /// Commits on a bare quorum, then swaps its leader for the nodes that lag. Only the pivot has the latest
 /// writes.
-pub fn swap_quorum(cx: &mut Context<'_>) -> Step {
+pub(crate) fn swap_quorum(cx: &mut Context<'_>) -> Step {
     let mut sides = cx.sides();
     if cx.rng.random_bool(0.7) {
         cx.slow_links()?;
@@ -66,7 +66,7 @@ pub fn swap_quorum(cx: &mut Context<'_>) -> Step {
 
 /// Stalls the followers' disks until the leader retransmits. Their acknowledgements then reach a leader that
 /// can no longer send, so it cannot repair anything that it commits.
-pub fn late_acks(cx: &mut Context<'_>) -> Step {
+pub(crate) fn late_acks(cx: &mut Context<'_>) -> Step {
     let (old, followers) = (cx.leader, cx.others(&[cx.leader]));
     cx.slow_links()?;
     cx.stall_syncs(&followers);
@@ -83,7 +83,7 @@ pub fn late_acks(cx: &mut Context<'_>) -> Step {
 }
 
 /// Delivers a deposed leader's messages in the next term, and answers them before it hears of its successor.
-pub fn late_appends(cx: &mut Context<'_>) -> Step {
+pub(crate) fn late_appends(cx: &mut Context<'_>) -> Step {
     let (old, followers) = (cx.leader, cx.others(&[cx.leader]));
     cx.slow_links()?;
     cx.isolate(&[old])?;
@@ -97,7 +97,7 @@ pub fn late_appends(cx: &mut Context<'_>) -> Step {
 }
 
 /// Keeps a follower away until the leader has compacted its log, lets it catch up, and makes it leader.
-pub fn lagging_follower(cx: &mut Context<'_>) -> Step {
+pub(crate) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     let Sides { leading, pivot, rest } = cx.sides();
     let (leader, follower) = (cx.leader, pivot[0]);
     cx.clients.lose_replies(true);
@@ -155,7 +155,7 @@ pub fn lagging_follower(cx: &mut Context<'_>) -> Step {
 
 /// Stalls a snapshot or log transfer until the leader retransmits, and then relies on its recipient for a
 /// quorum.
-pub fn interrupt_catch_up(cx: &mut Context<'_>) -> Step {
+pub(crate) fn interrupt_catch_up(cx: &mut Context<'_>) -> Step {
     let Sides { leading, pivot, rest } = cx.sides();
     let crash = cx.crash(&pivot)?;
     cx.compact_log(cx.leader)?;

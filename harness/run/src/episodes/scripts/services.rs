@@ -16,7 +16,7 @@ use super::general::{any_node, degrade};
 use super::{Episode, episode};
 
 /// The episodes of a default plan that stop nodes gracefully, besides that of the kind itself.
-pub const DEPLOYS: &[Episode] =
+pub(crate) const DEPLOYS: &[Episode] =
     &[episode(ROLLING_RESTART, 1, 2, &[], rolling_restart).injecting(FaultKind::Stop)];
 
 /// The range of a long outage on the nodes' clocks. Client libraries give up after seconds to minutes.
@@ -37,7 +37,7 @@ enum OutageKind {
 }
 
 /// Takes a node or a whole role away for long. Sessions, leases and retries have longer timeouts than elections.
-pub fn long_outage(cx: &mut Context<'_>) -> Step {
+pub(crate) fn long_outage(cx: &mut Context<'_>) -> Step {
     let (speed, mut fraction) = (cx.cluster.clocks().speed(), cx.rng.random::<f64>());
     // A longer outage also outlasts the retries that a shorter one does, and other episodes have short ones.
     if cx.is_dependency() {
@@ -72,7 +72,7 @@ pub fn long_outage(cx: &mut Context<'_>) -> Step {
 }
 
 /// Cuts the role's leader, one of its nodes or all of them from a role that they talk to, in one direction or in both.
-pub fn cut_roles(cx: &mut Context<'_>) -> Step {
+pub(crate) fn cut_roles(cx: &mut Context<'_>) -> Step {
     cx.serve(10)?;
     cx.cluster.network().observe_traffic();
     let traffic = cx.cluster.network().traffic();

@@ -14,7 +14,7 @@ use super::super::context::{Context, FaultId, Sides, Step, TIMEOUT_FAILOVERS};
 use crate::nemesis::action_error::ScheduleError;
 
 /// Cuts the power while syncs hang. A write that was acknowledged meanwhile is lost.
-pub fn power_after_ack(cx: &mut Context<'_>) -> Step {
+pub(crate) fn power_after_ack(cx: &mut Context<'_>) -> Step {
     if !cx.can_split() {
         cx.commit(5)?;
         return lose_unsynced(cx, &cx.nodes.clone());
@@ -48,7 +48,7 @@ pub fn restart_all(cx: &mut Context<'_>) -> Step {
 }
 
 /// Fills a disk or fails its syncs, or both in turn, and then cuts the power in case the node carried on.
-pub fn disk_error(cx: &mut Context<'_>) -> Step {
+pub(crate) fn disk_error(cx: &mut Context<'_>) -> Step {
     on_bare_quorum(cx, None, |cx, victim| {
         let fault = |disk_fault| Fault::disk(Victims::Nodes(vec![victim]), disk_fault);
         let fill = |cx: &mut Context<'_>| {
@@ -86,7 +86,7 @@ fn end_disk_fault(cx: &mut Context<'_>, victim: NodeId, fault: FaultId) -> Step 
 }
 
 /// Corrupts one class of files of one replica. A correct system waits for an intact copy.
-pub fn corrupt_replica(cx: &mut Context<'_>) -> Step {
+pub(crate) fn corrupt_replica(cx: &mut Context<'_>) -> Step {
     // A second node with corrupted files would exceed what replication can hide.
     on_bare_quorum(cx, cx.cluster.files().corrupted(), |cx, victim| {
         let fault = cx.sample(FaultKind::Damage).with_victims(Victims::Nodes(vec![victim]));
@@ -121,7 +121,7 @@ fn least_damaged(cx: &Context<'_>, node: NodeId) -> Option<String> {
 
 /// Puts one node's older files back, as an operator with a stale backup would. The node has then forgotten writes
 /// that it acknowledged, and must not take part in a quorum as if it had them.
-pub fn rollback(cx: &mut Context<'_>) -> Step {
+pub(crate) fn rollback(cx: &mut Context<'_>) -> Step {
     let Sides { pivot, rest, .. } = cx.sides();
     let (victim, kill) = (pivot[0], Fault::kill(Victims::Nodes(pivot.clone())));
     cx.run.audit.iter().for_each(|audit| audit.suspend());
@@ -174,14 +174,14 @@ fn failed(node: NodeId, error: &anyhow::Error) -> ScheduleError {
 }
 
 /// The outcome of [`bare_quorum`].
-pub struct BareQuorum {
+pub(crate) struct BareQuorum {
     pub victim: NodeId,
     /// The victim and the nodes that lack the latest writes. Empty if the cluster cannot be split.
     pub next: Vec<NodeId>,
 }
 
 /// Commits writes on a bare quorum that has `victim`, or else the leader or one of its followers.
-pub fn bare_quorum(cx: &mut Context<'_>, victim: Option<NodeId>) -> Step<BareQuorum> {
+pub(crate) fn bare_quorum(cx: &mut Context<'_>, victim: Option<NodeId>) -> Step<BareQuorum> {
     if !cx.can_split() || victim.is_some_and(|node| !cx.is_up(node)) {
         return Ok(BareQuorum { victim: victim.unwrap_or(cx.nodes[0]), next: Vec::new() });
     }
@@ -201,7 +201,7 @@ pub fn bare_quorum(cx: &mut Context<'_>, victim: Option<NodeId>) -> Step<BareQuo
 }
 
 /// Leaves the next quorum to itself, and lets it serve if it will.
-pub fn rely_on_quorum(cx: &mut Context<'_>, quorum: &[NodeId]) -> Step {
+pub(crate) fn rely_on_quorum(cx: &mut Context<'_>, quorum: &[NodeId]) -> Step {
     if quorum.is_empty() {
         return cx.serve(100);
     }

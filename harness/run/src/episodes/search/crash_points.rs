@@ -47,7 +47,7 @@ struct CrashSearch {
     half_time: Duration,
 }
 
-pub fn crash_point(cx: &mut Context<'_>) -> Step {
+pub(crate) fn crash_point(cx: &mut Context<'_>) -> Step {
     let half_time = cx.now() + cx.time_left() / 2;
     let mut search = CrashSearch { strikes: Strikes::new(cx, STRIKES_MAX), target: None, half_time };
     let situation = cx.given.during.clone().unwrap_or_else(|| search.choose_situation(cx));

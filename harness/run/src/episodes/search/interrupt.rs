@@ -49,7 +49,7 @@ enum Interruption {
 }
 
 const CRASHES: &[FaultKind] = &[FaultKind::Kill, FaultKind::Power];
-pub const KINDS: &[FaultKind] =
+pub(crate) const KINDS: &[FaultKind] =
     &[FaultKind::Kill, FaultKind::Power, FaultKind::Pause, FaultKind::Partition, FaultKind::Packets];
 const ACTIVITIES: &[Activity] = &[
     activity("catch-up", 3, CRASHES, |_| true, |cx| catch_up(cx, false)),
@@ -69,7 +69,7 @@ const ACTIVITIES: &[Activity] = &[
 ];
 
 /// Returns the activities that the settings allow.
-pub fn activities(settings: &Settings) -> impl Iterator<Item = &'static str> {
+pub(crate) fn activities(settings: &Settings) -> impl Iterator<Item = &'static str> {
     ACTIVITIES.iter().filter(|it| it.fits(settings)).map(|it| it.name)
 }
 

@@ -24,7 +24,7 @@ const KINDS: &[FaultKind] = &[
 ];
 
 /// Checks the explicit part of an episode.
-pub fn check_sequence(
+pub(crate) fn check_sequence(
     name: &str,
     sequence: &Sequence,
     settings: &Settings,

@@ -28,7 +28,7 @@ const HOLD_MAX: Duration = Duration::from_millis(300);
 pub type Filter = Box<dyn FnMut(&Seen<'_>) -> bool + Send>;
 
 /// The steps of one episode.
-pub struct Strikes {
+pub(crate) struct Strikes {
     /// The explicit steps that are left.
     given: VecDeque<Strike>,
     /// The steps that the episode may choose after those.
@@ -39,7 +39,7 @@ pub struct Strikes {
 }
 
 /// A trap that has fired. A call stays held until this is struck or dropped.
-pub struct FiredTrap {
+pub(crate) struct FiredTrap {
     trap: Trap,
     pub hit: Hit,
 }
@@ -68,7 +68,7 @@ impl Strikes {
 
     /// Runs `body` until it ends or the next step's event happens on one of `nodes`. `choose` selects the events of a
     /// free step.
-    pub fn during(
+    pub(crate) fn during(
         &mut self,
         cx: &mut Context<'_>,
         nodes: &[NodeId],
@@ -95,7 +95,7 @@ impl Strikes {
     }
 
     /// Injects the next step's fault. `choose` selects that of a free step.
-    pub fn strike(
+    pub(crate) fn strike(
         &mut self,
         cx: &mut Context<'_>,
         FiredTrap { trap, hit }: FiredTrap,
@@ -156,12 +156,12 @@ impl Strikes {
 }
 
 /// Returns the longest time for which a call is held before its fault.
-pub fn hold_time(cx: &Context<'_>) -> Duration {
+pub(crate) fn hold_time(cx: &Context<'_>) -> Duration {
     cx.failover().mul_f64(HOLD_FAILOVERS).min(HOLD_MAX)
 }
 
 /// Chooses a phase in which a class has been seen, and that this run can bring about.
-pub fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg64Mcg) -> Option<&'a str> {
+pub(crate) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg64Mcg) -> Option<&'a str> {
     let can_restart = cx.allows(FaultKind::Kill) || cx.allows(FaultKind::Power);
     let is_usable = |name: &str| match name {
         Hub::BOOT | Hub::START_UP => false,
@@ -180,12 +180,12 @@ pub fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg64Mcg) 
 
 /// Returns a number in `0.0..1.0` that depends only on its arguments, so that a filter treats a class the same way
 /// each time, and frequent classes get no more chances than rare ones.
-pub fn class_fraction(salt: u64, seen: &Seen<'_>) -> f64 {
+pub(crate) fn class_fraction(salt: u64, seen: &Seen<'_>) -> f64 {
     fraction(salt, &format!("{} {}", seen.kind.preposition(), seen.class))
 }
 
 /// Like [`class_fraction`], for any text.
-pub fn fraction(salt: u64, text: &str) -> f64 {
+pub(crate) fn fraction(salt: u64, text: &str) -> f64 {
     let hash = crc32fast::hash(text.as_bytes());
     Pcg64Mcg::seed_from_u64(salt ^ u64::from(hash)).random()
 }

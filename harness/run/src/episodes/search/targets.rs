@@ -34,7 +34,7 @@ const UNUSUAL_SHARE: f64 = 0.2;
 
 /// One side of a class of calls, either while a node starts or afterwards.
 #[derive(Debug, Clone)]
-pub struct Point {
+pub(crate) struct Point {
     pub pattern: Pattern,
     pub is_starting: bool,
     /// Whether it can be relied on to come: in most starts, or in most phases.
@@ -43,7 +43,7 @@ pub struct Point {
 
 /// The points that a trap aims at besides the rare ones, which it always does.
 #[derive(Debug, Clone, Copy)]
-pub struct Aim {
+pub(crate) struct Aim {
     /// The number of regular points after a start, and during one.
     pub regular: usize,
     /// `None` leaves a start alone, even at its rare points.
@@ -64,7 +64,7 @@ pub enum Purpose {
 
 /// The crashes that a run can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Crashes {
+pub(crate) enum Crashes {
     KillsOnly,
     PowerLosses,
 }
@@ -149,7 +149,12 @@ pub fn filter(
 
 /// Returns a filter for some of the calls that a node makes only now and then.
 /// A point that was struck before still counts, because a walk reaches it with another past.
-pub fn uncommon_calls(memory: Memory, crashes: Crashes, purpose: Purpose, rng: &mut Pcg64Mcg) -> Filter {
+pub(crate) fn uncommon_calls(
+    memory: Memory,
+    crashes: Crashes,
+    purpose: Purpose,
+    rng: &mut Pcg64Mcg,
+) -> Filter {
     let salt = rng.random();
     let calls = memory.events.iter().filter(|(name, _)| {
         Pattern::of_class(name).iter().any(|pattern| matches!(pattern.kind, Kind::Call(..)))
@@ -188,7 +193,7 @@ pub fn uncommon_calls(memory: Memory, crashes: Crashes, purpose: Purpose, rng: &
 
 /// Narrows a filter to the calls on some of the files. A node that catches up writes several files in a fixed order, and
 /// the calls on the first would otherwise take nearly all strikes.
-pub fn on_some_files(mut filter: Filter, rng: &mut Pcg64Mcg) -> Filter {
+pub(crate) fn on_some_files(mut filter: Filter, rng: &mut Pcg64Mcg) -> Filter {
     let salt = rng.random();
     Box::new(move |seen| {
         // The last text is the masked path, and for a rename the old one.
@@ -198,7 +203,7 @@ pub fn on_some_files(mut filter: Filter, rng: &mut Pcg64Mcg) -> Filter {
 }
 
 /// Returns a filter for some of the log lines and other events that a cluster without faults does not have.
-pub fn unusual_events(memory: Memory, rng: &mut Pcg64Mcg) -> Filter {
+pub(crate) fn unusual_events(memory: Memory, rng: &mut Pcg64Mcg) -> Filter {
     let salt = rng.random();
     Box::new(move |seen| {
         let share = match memory.class(seen.class) {
@@ -212,7 +217,7 @@ pub fn unusual_events(memory: Memory, rng: &mut Pcg64Mcg) -> Filter {
 }
 
 /// Returns a filter for the point before the commonest class of writes, which is usually that of a log.
-pub fn commonest_write(memory: &Memory) -> Filter {
+pub(crate) fn commonest_write(memory: &Memory) -> Filter {
     let before_write = Kind::Call(Side::Before, CallKind::Write);
     let writes = memory.events.iter().filter_map(|(name, class)| {
         let pattern = Pattern::of_class(name).into_iter().find(|it| it.kind == before_write)?;

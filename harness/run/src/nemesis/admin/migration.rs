@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The leader to kill, and the migration stage at which to kill it.
 #[derive(Debug, Clone, Copy)]
-pub struct MigrationKill {
+pub(crate) struct MigrationKill {
     pub shard: u32,
     pub steps: u32,
     pub part: Part,
@@ -30,7 +30,7 @@ type Views = BTreeMap<NodeId, NodeView>;
 
 impl Changes<'_> {
     /// Makes one attempt, reusing a migration that is already in progress.
-    pub fn kill_during_migration(
+    pub(crate) fn kill_during_migration(
         &self,
         kill: MigrationKill,
         change: &mut Change,

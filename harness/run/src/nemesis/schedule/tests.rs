@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use ordeal_cluster::Evidence;
+use ordeal_cluster::{Evidence, NotVerified};
 use ordeal_lab::Link;
 use ordeal_lab::disk::DiskFault;
-use ordeal_plan::{Fault, FaultKind, ReadLevel, Schedule, Settings, WorkloadName, draw};
+use ordeal_plan::{Fault, FaultKind, Plan, ReadLevel, Schedule, Settings, WorkloadName, draw};
 use ordeal_results::artifacts::{Event, read_events, spans};
 use ordeal_system::{Moving, NodeView};
 
@@ -184,7 +184,10 @@ fn run(plan: &Plan, target: &FakeTarget, stop: &Latch) -> Executed {
     let log = EventLog::create(&path).unwrap();
     let long_ago =
         Instant::now().checked_sub(Duration::from_secs(60)).expect("the machine has been up for a minute");
-    let result = TimedFaults::new(plan, target, &log, &|| 7, &ActiveFaults::default()).run(long_ago, stop);
+    let fault_log = FaultLog { events: &log, now_ns: &|| 7 };
+    let active = ActiveFaults::default();
+    let result = TimedFaults::new(&plan.settings, plan.entries.clone(), target, fault_log, &active)
+        .run(long_ago, stop);
     Executed { result, events: read_events(&path).unwrap() }
 }
 
@@ -303,7 +306,7 @@ fn late_faults_that_ran_in_turn_are_recorded_in_turn() {
         let mut recorded = Vec::new();
         for event in events {
             if let Event::FaultBegan { done, .. } = event {
-                recorded.extend(done);
+                recorded.extend(done.map(|entry| *entry));
             }
         }
         assert_eq!(recorded.len(), 10);
@@ -367,6 +370,7 @@ fn healing_clears_all_remaining_faults() {
     target.cut.lock().unwrap().insert(Link { from: NodeId(1), to: NodeId(2) });
     let dir = tempfile::tempdir().unwrap();
     let log = EventLog::create(&dir.path().join("events.jsonl")).unwrap();
-    assert_eq!(heal_all(&target, &log, &|| 1).unwrap(), []);
+    let failures = heal(&target, &log, &|| 1, &|_| false).unwrap();
+    assert!(failures.is_empty(), "{failures:?}");
     assert!(target.is_healed());
 }

@@ -15,7 +15,7 @@ use crate::scenario::Step;
 
 /// Creates the scenario's clients.
 #[derive(Clone)]
-pub struct ClientFactory {
+pub(crate) struct ClientFactory {
     pub(crate) system: Arc<dyn System>,
     pub(crate) recorder: Arc<Recorder>,
     /// The nodes' addresses, through the proxy.
@@ -42,7 +42,7 @@ pub(crate) struct Shared {
 }
 
 /// A client that records its operations in the history.
-pub struct RecordingClient {
+pub(crate) struct RecordingClient {
     client: Box<dyn SystemClient>,
     id: ClientId,
     factory: ClientFactory,

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const VIEW_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Polls a cluster's status.
-pub struct Monitor<'a> {
+pub(crate) struct Monitor<'a> {
     cluster: &'a Cluster,
     lab: Arc<ProxyLab>,
     invariants: Mutex<InvariantMonitor>,
