@@ -1,4 +1,4 @@
-//! What all parts of a cluster share, and none of them changes.
+//! The settings and handles that all parts of a cluster share, and that none of them changes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -91,22 +91,75 @@ enum StoredItem {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 enum Record {
-    Kill { victims: Victims },
-    Pause { victims: Victims },
-    Power { victims: Victims, loss: Loss },
-    Disk { victims: Victims, trouble: DiskFault },
-    Damage { victims: Victims, harm: Corruption, seed: u64 },
-    Clocks { victims: Victims, wrong: ClockFault },
-    Resources { victims: Victims, strain: ResourceLimit },
-    Partition { shape: Shape, around: Victims },
-    Cut { victims: Victims, ways: Ways },
-    Packets { reach: Reach, victims: Victims, treatment: Impairment, seed: u64 },
-    Members { change: MembersChange },
-    Transfer { order: Vec<NodeId> },
-    MoveShards { shard: u32, steps: u32 },
-    JoinLeave { group: u32 },
-    KillMover { shard: u32, steps: u32, part: Part, moment: Moment },
-    Episode { name: String, seed: u64 },
+    Kill {
+        victims: Victims,
+    },
+    Pause {
+        victims: Victims,
+    },
+    Power {
+        victims: Victims,
+        loss: Loss,
+    },
+    Disk {
+        victims: Victims,
+        #[serde(rename = "trouble")]
+        fault: DiskFault,
+    },
+    Damage {
+        victims: Victims,
+        #[serde(rename = "harm")]
+        corruption: Corruption,
+        seed: u64,
+    },
+    Clocks {
+        victims: Victims,
+        #[serde(rename = "wrong")]
+        fault: ClockFault,
+    },
+    Resources {
+        victims: Victims,
+        #[serde(rename = "strain")]
+        limit: ResourceLimit,
+    },
+    Partition {
+        shape: Shape,
+        around: Victims,
+    },
+    Cut {
+        victims: Victims,
+        ways: Ways,
+    },
+    Packets {
+        reach: Reach,
+        victims: Victims,
+        #[serde(rename = "treatment")]
+        impairment: Impairment,
+        seed: u64,
+    },
+    Members {
+        change: MembersChange,
+    },
+    Transfer {
+        order: Vec<NodeId>,
+    },
+    MoveShards {
+        shard: u32,
+        steps: u32,
+    },
+    JoinLeave {
+        group: u32,
+    },
+    KillMover {
+        shard: u32,
+        steps: u32,
+        part: Part,
+        moment: Moment,
+    },
+    Episode {
+        name: String,
+        seed: u64,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -133,12 +186,12 @@ impl Record {
             FaultKind::Kill => Record::Kill { victims },
             FaultKind::Pause => Record::Pause { victims },
             FaultKind::Power => Record::Power { victims, loss: *fault.parameters()? },
-            FaultKind::Disk => Record::Disk { victims, trouble: *fault.parameters()? },
-            FaultKind::Clocks => Record::Clocks { victims, wrong: *fault.parameters()? },
-            FaultKind::Resources => Record::Resources { victims, strain: *fault.parameters()? },
+            FaultKind::Disk => Record::Disk { victims, fault: *fault.parameters()? },
+            FaultKind::Clocks => Record::Clocks { victims, fault: *fault.parameters()? },
+            FaultKind::Resources => Record::Resources { victims, limit: *fault.parameters()? },
             FaultKind::Damage => {
                 let &Damage { corruption, seed } = fault.parameters()?;
-                Record::Damage { victims, harm: corruption, seed }
+                Record::Damage { victims, corruption, seed }
             }
             FaultKind::Partition => match fault.parameters::<Sides>() {
                 None => Record::Partition { shape: *fault.parameters()?, around: victims },
@@ -147,7 +200,7 @@ impl Record {
             },
             FaultKind::Packets => match *fault.parameters()? {
                 Packets { reach, ref others, impairment, seed } if others.is_empty() => {
-                    Record::Packets { reach, victims, treatment: impairment, seed }
+                    Record::Packets { reach, victims, impairment, seed }
                 }
                 _ => return None,
             },
@@ -169,14 +222,14 @@ impl Record {
             Record::Kill { victims } => Fault::kill(victims),
             Record::Pause { victims } => Fault::pause(victims),
             Record::Power { victims, loss } => Fault::power(victims, loss),
-            Record::Disk { victims, trouble } => Fault::disk(victims, trouble),
-            Record::Damage { victims, harm, seed } => Fault::damage(victims, harm, seed),
-            Record::Clocks { victims, wrong } => Fault::clocks(victims, wrong),
-            Record::Resources { victims, strain } => Fault::limit(victims, strain),
+            Record::Disk { victims, fault } => Fault::disk(victims, fault),
+            Record::Damage { victims, corruption, seed } => Fault::damage(victims, corruption, seed),
+            Record::Clocks { victims, fault } => Fault::clocks(victims, fault),
+            Record::Resources { victims, limit } => Fault::limit(victims, limit),
             Record::Partition { shape, around } => Fault::partition(around, shape),
             Record::Cut { victims, ways } => Fault::cut(victims, ways, Vec::new()),
-            Record::Packets { reach, victims, treatment, seed } => {
-                Fault::packets(reach, victims, treatment, seed)
+            Record::Packets { reach, victims, impairment, seed } => {
+                Fault::packets(reach, victims, impairment, seed)
             }
             Record::Members { change: MembersChange::Joins(node) } => Fault::admin(AdminChange::Add { node }),
             Record::Members { change: MembersChange::Leaves(victims) } => Fault::remove(victims),

@@ -23,7 +23,7 @@ use crate::roles_of;
 /// The nodes whose logs an error quotes.
 const QUOTED_NODES_MAX: usize = 7;
 
-/// What remains to be known of a start that has ended.
+/// The record of a start that has ended.
 #[derive(Default)]
 pub(crate) struct BootOutcome {
     closed_ports: ClosedPorts,
