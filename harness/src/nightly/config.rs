@@ -355,7 +355,9 @@ mod tests {
     fn a_file_saved_on_windows_reads_the_same() {
         let text = "[[profile]]\nname = 'réseau'\nweight = 2\nargs = ['--node-arg', '''--seed=1\n''']\n";
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-        assert_eq!(Config::parse(&windows).unwrap(), Config::parse(text).unwrap());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, windows).unwrap();
+        assert_eq!(Config::read(file.path()).unwrap(), Config::parse(text).unwrap());
     }
 
     #[test]
