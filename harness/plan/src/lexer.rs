@@ -218,9 +218,8 @@ pub(super) fn time_or_milliseconds(text: &str) -> Option<u64> {
 
 /// Parses a number of seconds without a unit, and truncates it to milliseconds.
 fn milliseconds(text: &str) -> Option<u64> {
-    if !text.starts_with(|it: char| it.is_ascii_digit())
-        || !text.bytes().all(|it| it.is_ascii_digit() || it == b'.')
-    {
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    if !text.split('.').all(is_digits) {
         return None;
     }
     with_unit(&format!("{text}s"))
