@@ -7,8 +7,7 @@
 //! their helper processes.
 //!
 //! Much of this code handles every packet or file-system call of a node, so development builds optimize this crate and
-//! not the rest of the harness. The small modules that both need, such as [`rng`] and [`latch`], are therefore here too.
-//! Hidden items outside `compat` are for the harness's other crates, and may change in any release.
+//! not the rest of the harness.
 
 #![expect(missing_docs, reason = "private to the workspace")]
 

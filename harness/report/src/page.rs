@@ -1,11 +1,11 @@
 //! Assembles `report.html`, for a run or for a history file that was checked by itself.
 //!
 //! A page answers the reader's questions in order: first the verdict, then the timeline, and below it the
-//! cause and the details, each in a pane. Each section returns its HTML, and [`Heading::page`] makes a document
+//! cause and the details, each in a pane. Each section returns its HTML, and `Heading::page` makes a document
 //! of them.
 //!
-//! This file has the frame of every page. [`of_run`] and [`of_file`] choose the sections and their order, and
-//! [`sections`] has those that both use.
+//! This file has the frame of every page. `of_run` and `of_file` choose the sections and their order, and
+//! `sections` has those that both use.
 
 mod of_file;
 mod of_run;

@@ -42,7 +42,7 @@ pub(crate) trait KeyWorkload: Sync {
     }
 }
 
-/// The inputs of [`KeyWorkload::next`].
+/// The inputs of `KeyWorkload::next`.
 pub struct Draw<'a> {
     /// The worker's random stream.
     pub rng: &'a mut Pcg64Mcg,

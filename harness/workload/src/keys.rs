@@ -1,6 +1,6 @@
 //! Chooses the key of each operation.
 //!
-//! The pool has a fixed number of slots. Each holds one live key, replaced when its [`Lifetime`] ends. In a
+//! The pool has a fixed number of slots. Each holds one live key, replaced when its `Lifetime` ends. In a
 //! shared pool every worker uses every slot, and low slots are hot. In a partitioned pool (the uniform
 //! strategy) a slot belongs to at most four workers and every key is short-lived.
 

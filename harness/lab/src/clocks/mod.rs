@@ -11,7 +11,7 @@
 //! ```
 //!
 //! The replacement code multiplies the time since the `epoch` by the [`Speed`], and applies the fault whose parameters
-//! ([`ClockFunction`]) the harness has written to the [`Page`].
+//! (`ClockFunction`) the harness has written to the [`Page`].
 //!
 //! At a higher speed, the filter also reports each call with a timeout. The harness redirects the calling code to a hook
 //! that shortens the timeout, so that later calls from there need no harness. At speed 1, direct system calls and kernel

@@ -6,7 +6,7 @@
 //!                                                      └─ vault ◀─┘
 //! ```
 //!
-//! A value is *marked* where it enters the process. From then on, [`mask`] and [`write`] replace it with a
+//! A value is *marked* where it enters the process. From then on, [`mask`] and [`write()`] replace it with a
 //! *placeholder*, and [`mask_tree`] does the same in the files that other programs have written. Settings in memory
 //! always hold the real values. A reader of stored settings calls [`restore`], which finds each value in the owner's
 //! *vault* outside the results, or else under its name among the flags and the environment.

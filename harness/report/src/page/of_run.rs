@@ -32,12 +32,12 @@ pub fn html(of: &Concluded) -> String {
     html_around(of, None)
 }
 
-/// Like [`html`], with the messages or packets around `around_ns`, if that is given.
+/// Like [`html()`], with the messages or packets around `around_ns`, if that is given.
 pub fn html_around(of: &Concluded, around_ns: Option<u64>) -> String {
     run_page(of, around_ns, &std::convert::identity)
 }
 
-/// Like [`html`], with each log line rewritten by `filter`.
+/// Like [`html()`], with each log line rewritten by `filter`.
 pub fn html_filtered(of: &Concluded, filter: &dyn Fn(String) -> String) -> String {
     run_page(of, None, filter)
 }

@@ -54,7 +54,7 @@ pub struct FaultUnavailability {
     #[serde(flatten)]
     pub metrics: Unavailability,
     /// The indices of other faults that were active during its effect and may have contributed; at most
-    /// [`FaultUnavailability::CONCURRENT_MAX`].
+    /// `FaultUnavailability::CONCURRENT_MAX`.
     #[serde(rename = "beside", default, skip_serializing_if = "Vec::is_empty")]
     pub concurrent: Vec<usize>,
 }

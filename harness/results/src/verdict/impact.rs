@@ -2,7 +2,7 @@
 //!
 //! The checker of linearizability reports where a key first went wrong, and at that point a lost write looks like a
 //! stale read. Only the rest of the history tells them apart. If the write can be followed, the headline, the
-//! diagnosis and the counterexample are all built from that one [`Trace`].
+//! diagnosis and the counterexample are all built from that one `Trace`.
 
 use ordeal_history::check::{Violation, check_durability};
 use ordeal_history::{Call, History, OpId, Operation};

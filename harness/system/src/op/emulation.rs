@@ -14,7 +14,7 @@ const ATTEMPTS_MAX: usize = 4;
 /// Performs an operation on plain keys, and returns its result.
 pub type Emulation = fn(&Op, &mut Keys<'_>) -> anyhow::Result<Value>;
 
-/// The key-value calls of a client. An error is an unknown outcome, unless it is a [`super::Rejected`].
+/// The key-value calls of a client. An error is an unknown outcome, unless it is a `super::Rejected`.
 pub struct Keys<'a>(pub &'a mut dyn FnMut(&str, &Call) -> anyhow::Result<Answer>);
 
 impl Op {

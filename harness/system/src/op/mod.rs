@@ -167,7 +167,7 @@ impl Completion {
         matches!(self, Completion::Ok(_) | Completion::Answered(..))
     }
 
-    /// Classifies a client's error, which is unknown unless it is a [`Rejected`].
+    /// Classifies a client's error, which is unknown unless it is a `Rejected`.
     #[must_use]
     pub fn of_error(error: &anyhow::Error) -> Completion {
         let reason = format!("{error:#}");

@@ -110,7 +110,7 @@ impl Context<'_> {
         self.deadline = Deadline { at: self.now() + time, latest: None };
     }
 
-    /// Like [`Context::allow`], for a wait that is followed by the rest of the episode.
+    /// Like `Context::allow`, for a wait that is followed by the rest of the episode.
     pub fn extend(&mut self, time: Duration) {
         self.allow(time + self.time_left());
     }
