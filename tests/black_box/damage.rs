@@ -76,16 +76,6 @@ impl Fixture {
         wait_until("all nodes converge", || have_converged(&status(), nodes.len(), 3));
     }
 
-    /// Waits until a node's log ends with a frame that only marks the previous one as durable.
-    fn wait_until_marked_durable(&self, id: usize) {
-        let mut inspect = ordeal(["node", "inspect", "wal", "--json", "--last", "1"]);
-        let inspect = inspect.arg(self.dir_of(id));
-        wait_until("the log is idle", || {
-            let log = super::execute(inspect).exits(0).stdout;
-            log.lines().last().map(json).is_some_and(|line| line["runs"] == Value::Array(vec![]))
-        });
-    }
-
     fn log_of(&self, id: usize) -> String {
         fs::read_to_string(self.cluster.dir.path().join(format!("{id}.log"))).expect("its log")
     }
@@ -238,12 +228,28 @@ fn assert_replaced(fixture: &mut Fixture, reason: &str, values: usize) {
 
 #[test]
 fn a_node_that_may_have_lost_a_vote_prints_working_replacement_commands() {
-    // Avoid elections, which would write the votes again.
-    let mut fixture = Fixture::with(30, &["--election-timeout", "2000ms"]);
-    fixture.wait_until_marked_durable(2);
+    let mut fixture = Fixture::with_values(30);
+    // Without its peers, the node has no reason to write another vote.
+    fixture.kill(1);
+    fixture.kill(3);
+    let mut inspect = ordeal(["node", "inspect", "wal", "--json", "--last", "1"]);
+    let inspect = inspect.arg(fixture.dir_of(2));
+    let mut last_frame =
+        || super::execute(inspect).exits(0).stdout.lines().last().map(json).expect("a frame");
+    wait_until("the log ends with a frame that only marks the others as durable", || {
+        last_frame()["runs"] == Value::Array(vec![])
+    });
     fixture.kill(2);
-    // Wipe several frames, including the last. They may have held a vote, and no later frame repeats it.
-    wipe(&fixture.dir_of(2), &value(5), &value(29));
+    // Wipe all frames from a value up to that mark. They may have held a vote, and no later frame repeats it.
+    let mark = usize::try_from(last_frame()["offset"].as_u64().expect("an offset")).expect("a small log");
+    let mut segments = segments(&fixture.dir_of(2)).into_iter();
+    let (path, mut bytes) =
+        segments.find(|(_, bytes)| !offsets_of(bytes, &value(5)).is_empty()).expect("a segment");
+    let from = offsets_of(&bytes, &value(5))[0];
+    bytes[from / BLOCK * BLOCK..mark].fill(0);
+    fs::write(path, bytes).expect("a segment to write to");
+    fixture.start(1);
+    fixture.start(3);
     assert_replaced(&mut fixture, "may have forgotten a vote", 30);
 }
 
