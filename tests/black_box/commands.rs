@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use test_support::{Need, require};
 
+use super::checks::checks_with;
 use super::containers::IMAGES;
 use super::example::{Example, timed_episodes};
 use super::nightly::{Fixture, terminate};
@@ -120,7 +121,11 @@ fn the_verdict_follows_from_how_the_commands_end() {
         (&[driver, ("eventually_a", "false")], 10, "eventually_a failed"),
         (&[("parallel_driver_a", endless), ("anytime_a", "true")], 11, "no driver"),
         (&[driver, ("finally_a", endless)], 11, "finally_a did not end"),
-        (&[driver, ("anytime_a", endless), ("finally_a", "false")], 0, "valid, but weak"),
+        (
+            &[driver, ("anytime_a", endless), ("finally_a", "false")],
+            11,
+            "ran to the end: anytime_a, finally_a",
+        ),
         (&[("singleton_driver_a", "mkdir once; sleep 2"), ("finally_a", "rmdir once")], 0, "2 commands"),
         (&[("parallel_driver_a", "no-such-program")], 13, "could not be started"),
     ];
@@ -150,8 +155,9 @@ fn availability_is_measured_only_with_a_harmless_exit_code() {
         example.json(&format!("run --system system.toml --schedule faults --time 3s {flags}"), exit)
     };
     example.write("faults", "0.5 on answer 1: kill n1 for 2");
-    let summary = run(0, "--require first<1m --require-coverage", 14);
-    assert!(weak_kinds(&summary).contains(&"unmeasured-availability"), "{summary}");
+    let summary = run(0, "--require first<1m", 11);
+    assert_eq!(checks_with(&summary, "not-evaluated"), ["availability"], "{summary}");
+    example.run("check latest").exits(11);
 
     example.edit("system.toml", "[commands]", "[commands]\nharmless_exit_code = 75");
     let summary = run(75, "--require gap<1s", 15);
@@ -222,9 +228,9 @@ os._exit(0)
     }
 
     // A buffer of the program's own cannot be reached. The Go SDK has none, and may have nothing to say.
-    for (redirection, expected) in [(">", &["incomplete-assertions"][..]), ("<>", &[])] {
+    for (redirection, code, expected) in [(">", 11, &["assertions"][..]), ("<>", 0, &[])] {
         add(&example, "singleton_driver_a", &format!(": {redirection}\"$ANTITHESIS_SDK_LOCAL_OUTPUT\""));
-        assert_eq!(weak_kinds(&example.json(RUN, 0)), expected);
+        assert_eq!(checks_with(&example.json(RUN, code), "not-evaluated"), expected);
     }
 }
 

@@ -38,7 +38,7 @@ fn an_image_of_version_1_keeps_the_path_that_it_had_in_its_test() {
 }
 
 #[test]
-fn a_write_outside_the_disk_makes_a_pass_weak() {
+fn a_write_outside_the_disk_makes_the_result_unknown() {
     let Some(example) = example() else { return };
     for (write, is_noticed) in [
         ("echo 1 > $ORDEAL_HERE/settings", true),
@@ -48,12 +48,12 @@ fn a_write_outside_the_disk_makes_a_pass_weak() {
         ("echo 1 > $ORDEAL_HERE/scratch; rm $ORDEAL_HERE/scratch; echo 1 > /dev/stderr", false),
     ] {
         example.write("settings", "old");
-        let result =
-            result(crash_test(&example, [SETUP, &format!("echo 1 > ~/log; {write}"), "true"], "--json"), 0);
+        let output = crash_test(&example, [SETUP, &format!("echo 1 > ~/log; {write}"), "true"], "--json");
+        let result = result(output, if is_noticed { 11 } else { 0 });
         let weak = result["weak"].as_array().unwrap();
         assert_eq!(weak.len(), usize::from(is_noticed), "{write}: {result}");
         for weakness in weak {
-            assert_eq!(weakness["kind"], "outside-writes");
+            assert_eq!(weakness["kind"], "outside-data");
             assert!(weakness["reason"].as_str().unwrap().ends_with("/settings"), "{write}: {weakness}");
         }
         assert_eq!(example.read("settings"), "old");

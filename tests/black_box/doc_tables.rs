@@ -33,6 +33,17 @@ fn the_manual_lists_every_weak_kind() {
 }
 
 #[test]
+fn the_manual_lists_every_check() {
+    let source = read("harness/output/src/checks.rs");
+    let names = captures(r#"Check::\w+ => "([a-z ]+)""#, &source);
+    assert_tables_list(
+        "docs/verdicts.md",
+        "Check",
+        &names.iter().map(|name| name.replace(' ', "-")).collect(),
+    );
+}
+
+#[test]
 fn the_manual_lists_every_key_of_a_system_file() {
     let source = read("harness/system/src/external/file.rs");
     let fields = between(&source, "struct SystemFile {", "\n}");
@@ -74,7 +85,7 @@ fn assert_tables_list(page: &str, heading: &str, expected: &Names) {
 
 /// Returns the weak kinds in a directory's files. Each is an argument, a constant, or the start of a tuple.
 fn weak_kinds(dir: &str) -> Names {
-    let pattern = r#"(?:weakness\(\s*|note_undecided\(\s*|const (?:KIND|NO_FAULTS): &str = )"([a-z-]+)""#;
+    let pattern = r#"(?:weakness\(\s*|note_undecided\(\s*|const (?:KIND|[A-Z]+_FAULTS): &str = )"([a-z-]+)""#;
     let mut kinds = Names::new();
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)).unwrap() {
         let path = entry.unwrap().path();

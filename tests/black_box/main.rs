@@ -7,6 +7,7 @@ mod audit;
 mod bad_input;
 mod causes;
 mod check_limits;
+mod checks;
 mod cleanup;
 mod clients;
 mod commands;

@@ -37,7 +37,10 @@ fn a_script_saved_on_windows_runs_unchanged_and_an_unfired_trigger_spares_no_ser
     let for_replays = example.read("ordeal-runs/latest/system.toml");
     assert!(!for_replays.contains('\r') && !for_replays.contains("\\r"), "{for_replays}");
     let weak = summary["weak"].as_array().unwrap();
-    assert!(!weak.is_empty() && weak.iter().all(|reason| reason["kind"] != "no-faults"), "{summary}");
+    assert!(
+        !weak.is_empty() && weak.iter().all(|reason| reason["reason"] != "no fault was injected"),
+        "{summary}"
+    );
 }
 
 /// The keys are those of each release's `embed/config.go`, which reads them in any case.

@@ -132,7 +132,7 @@ fn a_weak_run_fails_assert_valid() {
     std::fs::write(&schedule, "on log \"no node prints this\": kill it for 0.1\n").unwrap();
     let result = short(&store).schedule(&schedule).execute();
     let Outcome::Weak(weak) = &result.outcome else { panic!("{result}") };
-    assert!(weak.iter().any(|it| it.kind == "unfired-triggers"), "{weak:?}");
+    assert!(weak.iter().any(|it| it.kind == "skipped-faults"), "{weak:?}");
     assert_eq!(result.summary.as_ref().unwrap().exit, 0);
     let message = panic_message(&result, TestResult::assert_valid);
     let report = result.report.as_ref().unwrap();

@@ -90,8 +90,13 @@ fn set_command(example: &Example, name: &str, line: &str) {
     fs::set_permissions(example.0.path().join(name), fs::Permissions::from_mode(0o755)).expect("its mode");
 }
 
-fn weakness<'a>(summary: &'a Value, kind: &str) -> Option<&'a str> {
-    summary["weak"].as_array()?.iter().find(|it| it["kind"] == kind)?["reason"].as_str()
+/// Returns the reason for a weak run that has these words.
+fn weakness<'a>(summary: &'a Value, words: &str) -> Option<&'a str> {
+    summary["weak"]
+        .as_array()?
+        .iter()
+        .filter_map(|it| it["reason"].as_str())
+        .find(|reason| reason.contains(words))
 }
 
 /// Returns the events of the faults that began in the latest run.
@@ -115,7 +120,7 @@ fn each_role_is_killed_first_however_slow_the_commands_are() {
         let cell = &summary["coverage"]["by_role"][role]["kill"];
         assert!(cell["faults"] == 1 && cell["operations"].as_u64() > Some(0), "{role}: {summary}");
     }
-    assert_eq!(weakness(&summary, "spared-roles"), None);
+    assert_eq!(weakness(&summary, "no fault hit"), None);
     assert_eq!(faults(&example)[2]["name"], "kill n2", "the server comes after its clients");
     // The warm-up and each episode wait for one command, not for dozens.
     let evidence = summary["coverage"]["episodes"].to_string();
@@ -137,7 +142,7 @@ fn slow_a_run_of_the_default_length_is_extended_until_each_kind_has_had_a_turn()
     );
     example.write("system.toml", &system);
     let summary = example.json("run --system . --nodes 1 --faults stop,pause --first kill --seed 1", 0);
-    assert_eq!(weakness(&summary, "missing-faults"), None, "{summary}");
+    assert_eq!(weakness(&summary, "never injected"), None, "{summary}");
     let last = summary["coverage"]["episodes"].as_array().and_then(|all| all.last()).expect("an episode");
     assert!(last["from_ns"].as_u64() > Some(30_000_000_000), "{summary}");
     assert!(summary["settings"]["time_ms"].as_u64() > Some(30_000), "{summary}");
@@ -149,7 +154,7 @@ fn a_run_is_weak_if_it_spares_a_role_or_nothing_runs_during_its_faults() {
     let Some(example) = stack(&[]) else { return };
     example.write("faults", "set time 2s\n0.2 pause n3 for 1.5\n");
     let summary = example.json("run --system . --schedule faults --require-coverage", 14);
-    assert_eq!(weakness(&summary, "spared-roles"), Some("no fault hit clock, db"), "{summary}");
+    assert_eq!(weakness(&summary, "no fault hit"), Some("no fault hit clock, db"), "{summary}");
     assert_eq!(summary["coverage"]["by_role"]["db"], json!({"pause": {"faults": 0, "operations": 0}}));
 
     example.edit("system.toml", "name = \"clock\"", "name = \"clock\"\nfaults = []");
@@ -157,7 +162,7 @@ fn a_run_is_weak_if_it_spares_a_role_or_nothing_runs_during_its_faults() {
     set_driver(&example, "sleep 1.5");
     let summary = example.json("run --system . --schedule faults", 0);
     assert!(
-        weakness(&summary, "idle-faults").is_some() && weakness(&summary, "spared-roles").is_none(),
+        weakness(&summary, "ran during the faults").is_some() && weakness(&summary, "no fault hit").is_none(),
         "{summary}"
     );
 }

@@ -89,7 +89,7 @@ fn python_gets_a_shorter_switch_interval_and_a_pattern_without_a_match_is_weak()
     let summary = run(&project, "--faults stalls --stall-at no_such_function", 0, has_short_interval, 0);
     assert_eq!(summary["coverage"]["stalls"]["python_processes"], 1, "{summary}");
     assert_eq!(summary["coverage"]["stalls"]["unmatched"][0], "no_such_function");
-    assert!(summary["coverage"]["weak"].to_string().contains("missing-stalls"), "{summary}");
+    assert!(summary["coverage"]["weak"].to_string().contains("no function matches"), "{summary}");
     let log = project.read(&format!("{}/nodes/n1/log", summary["dir"].as_str().unwrap()));
     assert!(log.lines().any(|line| line.parse().is_ok_and(|seconds: f64| seconds < 0.001)), "{log}");
 }

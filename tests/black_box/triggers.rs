@@ -194,7 +194,7 @@ fn a_trigger_that_cannot_fire_is_refused_and_one_that_did_not_is_reported() {
     example.write("schedule", &format!("set system saver.toml\nset time 1s\n{faults}"));
     let summary = example.json("run --schedule schedule --set careless=no --require-coverage", 14);
     assert_eq!(summary["coverage"]["unfired_triggers"], json(r#"["after rename \"dump*\""]"#));
-    assert!(summary["weak"].to_string().contains("unfired-triggers"), "{summary}");
+    assert!(summary["weak"].to_string().contains("never fired"), "{summary}");
 }
 
 #[test]

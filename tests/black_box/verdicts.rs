@@ -146,7 +146,7 @@ fn a_bad_start_does_not_exempt_a_node_from_recovery() {
 
 #[test]
 #[ignore = "long"]
-fn a_run_is_weak_if_a_node_answers_too_few_clients_to_check_its_recovery() {
+fn a_run_is_unknown_if_a_node_answers_too_few_clients_to_check_its_recovery() {
     if !can_run() {
         return;
     }
@@ -154,11 +154,8 @@ fn a_run_is_weak_if_a_node_answers_too_few_clients_to_check_its_recovery() {
                 if name == 'n2' and not starts: node.execute = lambda it: time.sleep(7) or execute(it)";
     let example = system("workloads = ['set']", code, &format!("set clients 3\n{KILL_N2}"));
     example.edit("schedule", "op-timeout 500ms", "op-timeout 20s");
-    let summary = assert_problems(&example, 0, &[]);
-    assert!(
-        summary["weak"].as_array().unwrap().iter().any(|it| it["kind"] == "unchecked-recovery"),
-        "{summary}"
-    );
+    let summary = example.json("run --schedule schedule", 11);
+    assert_eq!(super::checks::checks_with(&summary, "not-evaluated"), ["recovery"], "{summary}");
 }
 
 #[test]

@@ -70,26 +70,37 @@ fn kinds(summary: &Value) -> Vec<&str> {
 
 #[test]
 #[ignore = "long"]
-fn a_pass_warns_of_a_dead_thread_two_leaders_and_a_node_without_writes() {
+fn two_leaders_fail_a_run_which_also_warns_of_a_dead_thread_and_a_node_without_writes() {
     let leader =
         "leader = { command = ['sh', '-c', '[ {{ name }} = n1 -o -e {{ here }}/broken ]'], timeout = '10s' }";
     let Some(example) = system(leader, "refuses = name == 'n2'\nlags = lambda key: False") else { return };
-    let brief = example.run("run --schedule schedule").exits(0).stdout;
+    let brief = example.run("run --schedule schedule").exits(12).stdout;
     assert!(brief.lines().count() <= 12, "{brief}");
 
     let summary = example.json("show", 0);
-    assert_eq!(kinds(&summary), ["dead-thread", "extra-leaders", "no-writes"], "{summary:#}");
-    let nodes = Vec::from_iter((0..3).map(|at| &summary["warning_details"][at]["nodes"]));
-    assert_eq!(nodes, [&json!([2]), &json!([1, 2]), &json!([2])]);
+    assert_eq!(kinds(&summary), ["dead-thread", "no-writes"], "{summary:#}");
+    assert_eq!(summary["problems"][0]["signature"], "cluster failure: more leaders than before the faults");
+    let nodes = Vec::from_iter((0..2).map(|at| &summary["warning_details"][at]["nodes"]));
+    assert_eq!(nodes, [&json!([2]), &json!([2])]);
     assert!(summary["write_availability"]["faults"][0]["gap"].is_object(), "{summary:#}");
 
     let report = example.read("ordeal-runs/latest/report.html");
     assert!(report.contains("write gap"));
-    for text in [brief, example.run("show").stdout, summary["warnings"].to_string(), report] {
+    for text in [brief, example.run("show").stdout, summary.to_string(), report] {
         for evidence in ["KeyError", "2 leaders", "n2 completed no write"] {
             assert!(text.contains(evidence), "`{evidence}` is not in {text}");
         }
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_node_that_never_takes_writes_again_fails_a_run() {
+    let Some(example) = system("", "refuses = name == 'n2'\nlags = lambda key: False") else { return };
+    let summary = example.json("run --schedule schedule", 12);
+    let problem = &summary["problems"][0];
+    assert_eq!(problem["signature"], "cluster failure: a node no longer takes writes", "{summary:#}");
+    assert_eq!(problem["node"], 2);
 }
 
 #[test]

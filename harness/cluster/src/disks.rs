@@ -4,17 +4,17 @@
 
 use std::path::PathBuf;
 use std::process::ExitStatus;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use nix::errno::Errno;
 use ordeal_base::node_id::NodeId;
-use ordeal_base::threads::concurrently;
+use ordeal_base::threads::{Lock, concurrently};
 use ordeal_lab::directory::DISPLACED;
 use ordeal_lab::disk::call::{CallKind, FileCall, Side};
 use ordeal_lab::disk::self_test::{Answer, probe};
-use ordeal_lab::disk::{Disk, DiskFault, is_being_killed};
+use ordeal_lab::disk::{Disk, DiskFault, Lost, is_being_killed};
 
 use crate::environment::Environment;
 use crate::observe::Release;
@@ -33,12 +33,27 @@ const REACTION_TIME_MAX: Duration = Duration::from_millis(150);
 pub struct NodeDisks {
     env: Arc<Environment>,
     disks: PerNode<Disk>,
+    power_losses: Mutex<PowerLosses>,
+}
+
+/// The power losses so far.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PowerLosses {
+    pub count: usize,
+    /// Whether one has taken all unsynced data from all disks at once.
+    pub has_hit_all_nodes: bool,
+    /// Whether one has found anything unsynced.
+    pub has_met_changes: bool,
 }
 
 impl NodeDisks {
     /// Returns the disks in the order of their nodes.
     pub fn all(&self) -> impl Iterator<Item = Arc<Disk>> + use<> {
         self.disks.all().into_values()
+    }
+
+    pub fn power_losses(&self) -> PowerLosses {
+        *self.power_losses.locked()
     }
 
     /// Returns whether the nodes are on simulated disks.
@@ -97,7 +112,7 @@ impl NodeDisks {
     }
 
     pub(crate) fn new(env: Arc<Environment>) -> NodeDisks {
-        NodeDisks { env, disks: PerNode::new() }
+        NodeDisks { env, disks: PerNode::new(), power_losses: Mutex::default() }
     }
 
     /// Mounts a disk over the data directory of a node, and reports its calls to the hub.
@@ -121,6 +136,15 @@ impl NodeDisks {
         process.set_intact_files(true);
         self.adopt(node, disk);
         Ok(())
+    }
+
+    /// Counts a power loss, given what each of its disks has lost.
+    pub(crate) fn note_power_loss(&self, lost: &[Lost]) {
+        let has_kept_any = lost.iter().any(|lost| lost.bytes_kept + lost.names_kept > 0);
+        let mut losses = self.power_losses.locked();
+        losses.count += 1;
+        losses.has_hit_all_nodes |= lost.len() >= self.all().count() && !has_kept_any;
+        losses.has_met_changes |= lost.iter().any(|lost| *lost != Lost::default());
     }
 
     /// Takes over a disk that is mounted already.

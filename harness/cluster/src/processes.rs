@@ -242,8 +242,9 @@ impl Processes {
             release_disk(node);
             // Each disk loses different data.
             let loss = Loss { seed: loss.seed.wrapping_add(u64::from(node.0)), ..*loss };
-            Ok(self.disks.get(node)?.lose_power(&loss)?.to_string())
+            self.disks.get(node)?.lose_power(&loss)
         })?;
+        self.disks.note_power_loss(&lost);
         // The name of the fault already has a single node.
         if let ([killed], [lost]) = (&killed[..], &lost[..]) {
             return Ok((applied, format!("{killed}, {lost}")));

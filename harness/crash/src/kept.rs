@@ -172,8 +172,11 @@ impl KeptImage {
             _ if interrupt.is_requested() => {}
             Err(Ok(limit)) => summary.note_undecided(limit::KIND, limit.reason, limit::HINT),
             Err(Err(error)) => return Err(super::name_outside(error, &config.outside)),
-            Ok(Recovered::Valid) => {}
-            Ok(Recovered::Refused) => summary.states.refused = 1,
+            Ok(outcome @ (Recovered::Valid | Recovered::Refused)) => {
+                summary.states.refused = u64::from(matches!(outcome, Recovered::Refused));
+                summary.states.with_writes = u64::from(summary.acknowledged_writes > 0);
+                summary.note_searched();
+            }
             Ok(Recovered::Unknown(reason)) => {
                 summary.note_undecided("checker-gave-up", reason, "record fewer --operations");
             }

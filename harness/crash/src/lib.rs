@@ -312,6 +312,7 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     drop(search);
     summary.exhausted = !exhausted.contains(&false);
     note_gaps(config, &recording, summary);
+    summary.note_searched();
     Ok(())
 }
 
@@ -330,8 +331,12 @@ fn describe_recording(config: &Config, recording: &Recording, summary: &mut Summ
     if !outside.is_empty() {
         let files = summary::listed(outside.iter());
         let reason = format!("writes outside the simulated disk were not kept, and so not tested: {files}");
-        let hint = if is_server { SERVER_FILES_HINT } else { COMMAND_FILES_HINT };
-        summary.note_weakness("outside-writes", reason, hint);
+        // Only a server can show, by a restart without those files, that they hold none of its data.
+        if is_server {
+            summary.note_weakness("outside-writes", reason, SERVER_FILES_HINT);
+        } else {
+            summary.note_undecided("outside-data", reason, COMMAND_FILES_HINT);
+        }
     }
     Ok(())
 }

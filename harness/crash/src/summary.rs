@@ -8,7 +8,7 @@ use std::time::Duration;
 use ordeal_base::text::{one_line, printable};
 use ordeal_history::display::{counted, shortened};
 use ordeal_lab::disk::DiskModel;
-use ordeal_output::exit::{Cause, code_of};
+use ordeal_output::checks::{Check, CheckResult, Checks, Status};
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_results::artifacts::Weakness;
 use serde::{Deserialize, Serialize};
@@ -55,7 +55,9 @@ pub struct Summary {
     /// The paths outside the test that its programs tried to change or to connect to, without effect.
     #[serde(default)]
     pub(super) outside: Vec<String>,
-    /// Why the test shows little.
+    #[serde(default)]
+    checks: Vec<CheckResult>,
+    /// Why the test shows little, or why it has no verdict.
     pub(super) weak: Vec<Weakness>,
     pub(super) dir: PathBuf,
     #[serde(skip)]
@@ -63,7 +65,7 @@ pub struct Summary {
     #[serde(skip)]
     pub(super) timeline: Vec<Step>,
     #[serde(skip)]
-    is_undecided: bool,
+    open_checks: Checks,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -116,7 +118,8 @@ impl Summary {
             weak: Vec::new(),
             dir,
             is_recheck: false,
-            is_undecided: false,
+            checks: Vec::new(),
+            open_checks: Checks::default(),
         }
     }
 
@@ -129,8 +132,20 @@ impl Summary {
 
     /// Notes why the test cannot be called valid.
     pub(super) fn note_undecided(&mut self, kind: &str, reason: impl Into<String>, hint: &str) {
+        let reason = reason.into();
+        self.open_checks.miss(Check::Durability, format!("{reason}; {hint}"));
         self.note_weakness(kind, reason, hint);
-        self.is_undecided = true;
+    }
+
+    /// Notes that the states have been tried, which is the evidence of a pass.
+    pub(super) fn note_searched(&mut self) {
+        let States { tried, with_writes, .. } = self.states;
+        if tried == 0 {
+            self.note_undecided("no-writes-at-risk", "no state was tried", "raise --time or --states");
+            return;
+        }
+        let evidence = format!("{tried} states were checked, {with_writes} with acknowledged writes to lose");
+        self.open_checks.hold(Check::Durability, evidence);
     }
 
     /// Sets the verdict and the exit code, and puts the most serious findings first.
@@ -156,11 +171,20 @@ impl Summary {
                 it.problem.cause,
             )
         });
-        let mut causes = Vec::from_iter(self.findings.iter().map(|finding| finding.problem.cause));
-        causes.extend(is_interrupted.then_some(Cause::Interrupted));
-        causes.extend(self.is_undecided.then_some(Cause::Undecided));
-        self.exit = code_of(&causes);
-        self.verdict = match (self.findings.is_empty(), is_interrupted, self.is_undecided) {
+        let mut problems = Vec::from_iter(self.findings.iter().map(|finding| finding.problem.clone()));
+        if is_interrupted {
+            problems.push(Problem::new(ProblemKind::Interrupted, "interrupted"));
+        }
+        let mut checks = std::mem::take(&mut self.open_checks);
+        checks.expect(Check::Durability);
+        // Whichever check notices it, a state that fails has not survived its crash.
+        if let Some(first) = self.findings.first() {
+            checks.miss(Check::Durability, format!("a state has failed: {}", first.problem.name));
+        }
+        let conclusion = checks.conclude(problems);
+        self.checks = conclusion.checks;
+        self.exit = conclusion.exit;
+        self.verdict = match (self.findings.is_empty(), is_interrupted, self.exit != 0) {
             (false, ..) => "invalid",
             (true, true, _) => "interrupted",
             (true, false, true) => "unknown",
@@ -194,6 +218,13 @@ impl Summary {
     #[must_use]
     pub fn weaknesses(&self) -> &[Weakness] {
         &self.weak
+    }
+
+    /// Returns why a test has no verdict, with what to change.
+    #[must_use]
+    pub fn unknown_reason(&self) -> Option<&str> {
+        let missed = self.checks.iter().find(|check| check.status == Status::NotEvaluated)?;
+        Some(&missed.detail)
     }
 
     #[must_use]
@@ -320,7 +351,9 @@ impl fmt::Display for Summary {
             writeln!(f, "  {name:<9} {}", one_line(&value))?;
         }
         for Weakness { reason, hint, .. } in &self.weak {
-            writeln!(f, "  weak      {reason}\n            hint: {hint}")?;
+            let is_decisive = self.unknown_reason().is_some_and(|text| text.starts_with(reason));
+            let label = if is_decisive { "unknown" } else { "weak" };
+            writeln!(f, "  {label:<9} {reason}\n            hint: {hint}")?;
         }
         // Different kinds come before repetitions.
         let is_new = |(at, it): &(usize, &Finding)| {

@@ -1,8 +1,9 @@
-//! The things that a command tells its user: exit codes, problems and progress. `secrets` keeps passwords out of them,
+//! The things that a command tells its user: exit codes, checks, problems and progress. `secrets` keeps passwords out of them,
 //! and out of every file that a run writes.
 
 #![expect(missing_docs, reason = "private to the workspace")]
 
+pub mod checks;
 pub mod escape;
 pub mod exit;
 pub mod failure;

@@ -119,8 +119,10 @@ fn not_tested(run: &RunResult, coverage: &Coverage, episodes: &Episodes) -> Vec<
     let installation = has_peers && coverage.snapshots_installed == Some(0);
     let states = states.chain([installation.then(|| "snapshot installation".to_owned())]);
     let notes = coverage.audit.iter().flat_map(|audit| audit.notes.iter().cloned().map(Some));
+    let actions = coverage.actions.iter().filter(|(_, count)| count.succeeded == 0);
     vec![
         Row::new(NOT_TESTED, listed("faults: ", kinds)),
+        Row::new(NOT_TESTED, listed("actions: ", actions.map(|(name, _)| Some(name.clone())))).optional(4),
         Row::new(NOT_TESTED, listed("faults on a role: ", gaps)).optional(5),
         Row::new(NOT_TESTED, listed("rare states: ", states)).optional(4),
         Row::new(

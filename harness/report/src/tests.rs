@@ -50,6 +50,7 @@ fn summary(verdict: RunVerdict, sentence: &str, anomalies: Vec<AnomalyRecord>) -
         verdict,
         sentence: sentence.to_owned(),
         exit: if bad { 10 } else { 0 },
+        checks: Vec::new(),
         findings: if bad { vec![Finding { code: 10, what: EVIL.to_owned() }] } else { vec![] },
         system: EVIL.to_owned(),
         lab: None,

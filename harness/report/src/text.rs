@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use ordeal_base::node_id::NodeId;
+use ordeal_base::text::one_line;
 use ordeal_history::display::counted;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
@@ -264,6 +265,10 @@ fn full(run: &RunResult) -> String {
     for (label, value) in [permitted(run), run.local_speed_rows(), weak_rows(run), promise_rows(run)].concat()
     {
         row(label, &value);
+    }
+    let mut label = "checks";
+    for check in summary.checks.iter().filter(|_| has_begun) {
+        row(std::mem::take(&mut label), &one_line(&check.to_string()));
     }
     row("run", &summary.dir);
     let outcome = run.outcome();

@@ -1,8 +1,8 @@
-//! Looks at the healed cluster after the final reads, for what is plainly wrong although no check fails: more leaders
-//! than before the faults, and nodes that no longer take writes.
+//! The last part of the recovery check. It looks at the healed cluster after the final reads, for more leaders than before
+//! the faults, and for nodes that no longer take writes.
 //!
-//! Both are normal for a while after a fault. A suspicion is therefore confirmed by asking the nodes for a few more
-//! seconds, and a healthy cluster costs no time.
+//! Both are normal for a while after a fault. They therefore fail the run only if they last as long as a cluster may go
+//! without progress, and a healthy cluster costs no time. A run that has failed already waits briefly, and only warns.
 
 use std::time::{Duration, Instant};
 
@@ -12,25 +12,24 @@ use ordeal_base::threads::{Lock, concurrently};
 use ordeal_base::units::nanos;
 use ordeal_cluster::Cluster;
 use ordeal_history::display::moment;
+use ordeal_output::checks::Check;
 use ordeal_output::exit::Cause;
+use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_results::artifacts::{FaultSpan, Warning, WarningKind, spans};
 use ordeal_system::op::probe::{PROBE_KEY, probe_write};
 use ordeal_system::op::{Completion, Op};
 use ordeal_system::{ClientSetup, Routing};
+use ordeal_workload::Observers;
 use ordeal_workload::node_writes::NodeWrites;
 
 use super::Run;
 use super::monitor::leaders::{CLAIM_LIFETIME_NS, Excess};
 use super::recovery::client_setup;
 
-/// How long an old leader gets to step down after the last fault, and how long once a violation has been seen.
-const HANDOVER_TIME: Duration = Duration::from_secs(10);
-const SHORT_HANDOVER_TIME: Duration = Duration::from_secs(3);
-/// A node must refuse writes for this long, and then for at least so many attempts.
-const REFUSAL_TIME_MIN: Duration = Duration::from_secs(3);
+/// The wait in a run that has failed already. It is also the timeout of a probe.
+const SHORT_WAIT: Duration = Duration::from_secs(3);
+/// A node must refuse at least so many probes.
 const REFUSALS_MIN: usize = 2;
-/// Without a probe, it must refuse them for this many failover times too.
-const REFUSAL_FAILOVERS: u32 = 2;
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The time that the faults of a run span.
@@ -41,7 +40,7 @@ struct FaultTimes {
 }
 
 impl Run<'_> {
-    /// Stores warnings about the state of the cluster. `writes` has the writes of the workload.
+    /// `writes` has the writes of the workload.
     pub(super) fn inspect_end_state(&self, cluster: &Cluster, writes: NodeWrites) -> anyhow::Result<()> {
         let session = &self.session;
         // After an error of the harness, a fault may still be active.
@@ -49,25 +48,95 @@ impl Run<'_> {
             return Ok(());
         }
         let faults = FaultTimes::of(&spans(&session.dir.read_events()?), session.origin);
+        let unchecked = self.recovery.locked().unchecked_nodes().to_vec();
+        if faults.first.is_some() && !unchecked.is_empty() {
+            let reason = format!(
+                "too few operations before the first fault to check the recovery of {}; \
+                 try a higher --rate, or more --clients",
+                Warning::list(&unchecked)
+            );
+            session.checks().miss(Check::Recovery, reason);
+        }
         // A node on which the run has given up may still be running.
         let nodes = [cluster.supervisor().expected_nodes(), cluster.supervisor().lost()].concat();
-        for excess in self.lasting_leaders(cluster, &nodes, &faults) {
-            session.warn(self.describe_leaders(excess));
+        let patience = self.patience(cluster);
+        for excess in self.lasting_leaders(cluster, &nodes, &faults, patience) {
+            self.report_end_state(
+                self.describe_leaders(excess),
+                "more leaders than before the faults",
+                patience,
+            );
         }
-        if let Some(warning) = self.stopped_writers(cluster, &nodes, &faults, writes) {
-            session.warn(warning);
+        let patience = self.patience(cluster);
+        if let Some(warning) = self.stopped_writers(cluster, &nodes, &faults, writes, patience) {
+            self.report_end_state(warning, "a node no longer takes writes", patience);
         }
         Ok(())
     }
 
-    /// Polls until no group has too many leaders, or until a handover would be over.
-    fn lasting_leaders(&self, cluster: &Cluster, nodes: &[NodeId], faults: &FaultTimes) -> Vec<Excess> {
+    /// If no probe can write, keeps the clients at work for as long as a node refuses their writes.
+    pub(super) fn await_writers(
+        &self,
+        cluster: &Cluster,
+        clients: &Observers,
+        give_up: &dyn Fn() -> bool,
+    ) -> anyhow::Result<()> {
+        let session = &self.session;
+        let capabilities = session.system.capabilities();
+        if capabilities.takes_probe_writes || !capabilities.recovers || self.workloads[0].builtin().is_none()
+        {
+            return Ok(());
+        }
+        let faults = FaultTimes::of(&spans(&session.dir.read_events()?), session.origin);
+        let _wait = cluster.supervisor().waits().begin("each node to take a write again");
+        let mut nodes = cluster.supervisor().expected_nodes();
+        loop {
+            let patience = self.patience(cluster);
+            let writes = clients.node_writes.locked();
+            nodes = writes.stopped(&nodes, faults.first);
+            nodes.retain(|&node| writes.of(node).is_refusing(faults.healed));
+            let is_confirmed = |&node: &NodeId| writes.of(node).refusal_time(faults.healed) >= patience;
+            if nodes.iter().all(is_confirmed) || give_up() {
+                return Ok(());
+            }
+            drop(writes);
+            std::thread::sleep(POLL_PAUSE);
+        }
+    }
+
+    /// Returns how long a wrong state may last.
+    fn patience(&self, cluster: &Cluster) -> Duration {
+        let has_failed = self.violation_seen().is_some() || self.session.has_problems();
+        if has_failed { SHORT_WAIT } else { self.stall_limit(cluster) }
+    }
+
+    fn report_end_state(&self, warning: Warning, symptom: &str, patience: Duration) {
+        if patience == SHORT_WAIT {
+            self.session.checks().miss(Check::Recovery, warning.sentence());
+            self.session.warn(warning);
+            return;
+        }
+        let problem = Problem::new(ProblemKind::NotRecovered, warning.sentence()).with_symptom(symptom);
+        self.session.report(Problem {
+            node: warning.nodes.last().copied(),
+            at_ns: Some(warning.at_ns),
+            ..problem
+        });
+    }
+
+    /// Polls until no group has too many leaders, or until `patience` has passed since the last fault.
+    fn lasting_leaders(
+        &self,
+        cluster: &Cluster,
+        nodes: &[NodeId],
+        faults: &FaultTimes,
+        patience: Duration,
+    ) -> Vec<Excess> {
         let Some(first_fault) = faults.first else { return Vec::new() };
         let first_fault_ns = nanos(first_fault - self.session.origin);
-        let handover = if self.violation_seen().is_some() { SHORT_HANDOVER_TIME } else { HANDOVER_TIME };
         // By then, each claim that is left has been repeated during this wait.
         let confirmed = Instant::now() + Duration::from_nanos(CLAIM_LIFETIME_NS);
-        let deadline = confirmed.max(faults.healed + handover);
+        let deadline = confirmed.max(faults.healed + patience);
         let _wait = cluster.supervisor().waits().begin("an old leader to step down");
         loop {
             self.poll_status(cluster);
@@ -101,6 +170,7 @@ impl Run<'_> {
         nodes: &[NodeId],
         faults: &FaultTimes,
         mut writes: NodeWrites,
+        patience: Duration,
     ) -> Option<Warning> {
         // With several groups, a node may rightly end up leading none.
         if self.spec.settings().groups > 1 {
@@ -115,16 +185,14 @@ impl Run<'_> {
             // A standby may have taken over after the clients' last write.
             probed = cluster.serving_nodes();
             probed.retain(|node| cluster.supervisor().expected_nodes().contains(node));
-            self.probe_writes(cluster, &probed, &mut writes, faults.first);
+            self.probe_writes(cluster, &probed, &mut writes, faults.first, patience);
             stopped = writes.stopped(nodes, faults.first);
         }
 
         // Without a probe, the clients must have tried for long enough. A user's workload may run out of valid writes.
-        let failover = Duration::from_millis(self.coverage.locked().failover_ms.unwrap_or(0));
-        let time_min = REFUSAL_TIME_MIN.max(REFUSAL_FAILOVERS * failover);
         let is_builtin = self.workloads[0].builtin().is_some();
         stopped.retain(|&node| {
-            probed.contains(&node) || (is_builtin && writes.of(node).refusal_time(faults.healed) >= time_min)
+            probed.contains(&node) || (is_builtin && writes.of(node).refusal_time(faults.healed) >= patience)
         });
         if self.session.interrupt.is_requested() {
             return None;
@@ -155,12 +223,13 @@ impl Run<'_> {
         nodes: &[NodeId],
         writes: &mut NodeWrites,
         first_fault: Option<Instant>,
+        patience: Duration,
     ) {
         let _wait = cluster.supervisor().waits().begin("each node to take a write again");
         let mut clients = Vec::new();
         for &node in nodes {
             let setup = client_setup(cluster, self.spec.settings(), node);
-            let setup = ClientSetup { deadline: REFUSAL_TIME_MIN, ..setup };
+            let setup = ClientSetup { deadline: SHORT_WAIT, ..setup };
             // Unlike a pinned client, this one sends nothing until it is used.
             if let Ok(client) = cluster.system().connect(setup, Routing::Replica) {
                 clients.push((node, client));
@@ -170,7 +239,7 @@ impl Run<'_> {
         let began = Instant::now();
         for attempts in 1.. {
             let answers = concurrently(&mut clients, |(node, client)| {
-                anyhow::Ok((*node, client.invoke(&op, Instant::now() + REFUSAL_TIME_MIN)))
+                anyhow::Ok((*node, client.invoke(&op, Instant::now() + SHORT_WAIT)))
             });
             let answers: Vec<(NodeId, Completion)> = answers.unwrap_or_default();
             for (node, completion) in &answers {
@@ -179,7 +248,7 @@ impl Run<'_> {
                     clients.retain(|(other, _)| other != node);
                 }
             }
-            let is_over = attempts >= REFUSALS_MIN && began.elapsed() >= REFUSAL_TIME_MIN;
+            let is_over = attempts >= REFUSALS_MIN && began.elapsed() >= patience;
             if is_over
                 || writes.stopped(nodes, first_fault).is_empty()
                 || self.session.interrupt.is_requested()

@@ -4,7 +4,8 @@
 //! [`perform`] drives it from a plan.
 //! Alongside the workload, [`nemesis`] injects faults and `monitor`
 //! checks what the nodes report. `recovery` checks that they work again after the faults, and `audit` that their
-//! data is durable. `end_state` warns of what is still wrong then. `assertions` collects their own checks, and `commands`
+//! data is durable. `durability` checks that power losses reach that data, and `end_state` that nothing is still wrong.
+//! `assertions` collects their own checks, and `commands`
 //! stands in for clients. `observation` stores what they did, `states` counts their rare states, and `record` stores the
 //! schedule. `confined` keeps the crash test of a cluster from changing other files.
 
@@ -16,6 +17,7 @@ mod audit;
 mod capabilities;
 pub mod commands;
 mod confined;
+mod durability;
 mod end_state;
 pub mod episodes;
 mod fault_table;
@@ -40,6 +42,7 @@ use ordeal_base::latch::Latch;
 use ordeal_base::threads::Lock;
 use ordeal_lab::Choice;
 use ordeal_lab::machine::Outside;
+use ordeal_output::checks::Check;
 use ordeal_output::interrupt::Interrupt;
 use ordeal_output::progress::Screen;
 use ordeal_plan::entry::kinds_of;
@@ -171,6 +174,10 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     };
     for fault in &*run.session.events.verified.locked() {
         *run.coverage.locked().faults.entry(fault.kind.name().to_owned()).or_default() += 1;
+    }
+    let faults = run.session.events.verified.locked().len();
+    if faults > 0 {
+        run.session.checks().hold(Check::Faults, format!("{faults} verified"));
     }
     let coverage = Some((run.coverage.locked().clone(), expected));
     let result = confine(outside, dir, || run.session.conclude(facts, coverage, budget))?;

@@ -10,7 +10,9 @@ use ordeal_base::threads::Lock;
 use ordeal_base::units::millis;
 use ordeal_cluster::Cluster;
 use ordeal_history::Recorder;
+use ordeal_history::display::counted;
 use ordeal_lab::disk::Disks;
+use ordeal_output::checks::Check;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::seconds;
@@ -23,6 +25,7 @@ use ordeal_workload::{Clients, Load, Part, Stopped, Tally};
 
 use super::Run;
 use super::audit::Audit;
+use super::durability::Baseline;
 use super::monitor::invariants::have_converged;
 use super::nemesis::admin::Pending;
 use super::nemesis::schedule::heal;
@@ -48,6 +51,10 @@ const PROBE_PAUSE: Duration = Duration::from_millis(20);
 impl Run<'_> {
     /// Starts the cluster, runs clients and faults, heals, reads every key, and stops.
     pub(super) fn perform(&self, stats: &mut RunStats) -> anyhow::Result<()> {
+        self.session.checks().expect(Check::FinalReads);
+        if self.session.system.capabilities().recovers {
+            self.session.checks().expect(Check::Recovery);
+        }
         let open = || self.transport.open(self.spec, &self.session, &self.choice);
         let lab = self.session.screen.waits.during("the network", open)?;
         let nodes = self.spec.adapter.nodes(self.spec.settings())?;
@@ -59,6 +66,9 @@ impl Run<'_> {
                 hub.get_or_init(|| Arc::clone(cluster.hub()));
                 let result = self.observed(cluster, || self.drive(cluster, stats));
                 remains = self.end_audit(cluster);
+                if cluster.disks().power_losses().count > 0 {
+                    self.session.checks().expect(Check::Durability);
+                }
                 self.coverage.locked().snapshots_installed =
                     super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
                 self.coverage.locked().lost_nodes =
@@ -87,12 +97,12 @@ impl Run<'_> {
         let sent = completed + failed + unknown;
         if is_starved(completed, sent, self.spec.options.is_aimed()) {
             let text = format!("only {completed} of {sent} operations completed; try a longer --op-timeout");
-            session.report(Problem::new(ProblemKind::Undecided, text));
+            session.report_missed(Check::History, text);
         } else if ordeal_plan::has_episodes(&self.spec.entries)
             && !session.dir.read_events()?.iter().any(is_effect)
         {
             let text = "no episode could inject a fault; check the leader probe, or try a longer --time";
-            session.report(Problem::new(ProblemKind::Undecided, text));
+            session.report_missed(Check::Faults, text);
         }
         Ok(())
     }
@@ -159,12 +169,14 @@ impl Run<'_> {
                 Start { session, cluster, is_aimed, give_up: &is_over, restart_exited: &restart_exited };
             self.transport.start_clients(part, &start)
         };
+        let baseline = Baseline::take(cluster);
         let load = Box::new(Load::start(parts, &start)?);
         drop(wait);
         let watched = self.with_online_checker(cluster, checker, || self.under_load(cluster, &load));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
         let node_writes = Arc::clone(&load.observers().node_writes);
+        let acknowledged = load.observers().writes();
         let stopped = cluster
             .supervisor()
             .waits()
@@ -184,8 +196,12 @@ impl Run<'_> {
             return Ok(());
         }
         if !stopped.has_final_reads() {
+            if capabilities.recovers && !session.checks().has_held(Check::Recovery) {
+                self.await_recovery(cluster, pending, stats, &supervise_until_over)?;
+            }
             if !is_over() && !session.interrupt.is_requested() {
-                session.complete_workload();
+                session.checks().hold(Check::FinalReads, "the workload has none, and ran to its end");
+                self.check_durability(cluster, &baseline, acknowledged);
             }
             return Ok(());
         }
@@ -199,6 +215,7 @@ impl Run<'_> {
         }
         self.transport.await_service(cluster, &supervise_until_over)?;
         session.phase("final reads")?;
+        let (completed_before, ..) = tally.counts();
         stats.keys_unread = cluster
             .supervisor()
             .waits()
@@ -207,7 +224,9 @@ impl Run<'_> {
             return Ok(());
         }
         if stats.keys_unread == 0 && !session.interrupt.is_requested() {
-            session.complete_workload();
+            let reads = tally.counts().0 - completed_before;
+            session.checks().hold(Check::FinalReads, format!("{reads} answered after the last fault"));
+            self.check_durability(cluster, &baseline, acknowledged);
         }
         if stats.keys_unread > 0 && self.must_serve(cluster) && !was_cut_short {
             let unread = stats.keys_unread;
@@ -255,9 +274,11 @@ impl Run<'_> {
         self.audit.iter().for_each(|audit| audit.begin(cluster, clients));
         let pending = self.with_stalls(cluster, || self.faults_until_over(cluster, load))?;
         let mut check = self.recovery(cluster, Some(clients), &give_up).after(self.longest_fault()?);
-        if check.needs_clients() && pending.is_none() {
-            check.require(true);
+        if check.needs_clients() && pending.is_none() && check.require(true) {
+            self.note_recovery(cluster);
         }
+        drop(check);
+        self.await_writers(cluster, clients, &give_up)?;
         let [reads, writes] = clients.service.longest_outages().map(|time| time.map(millis));
         let mut coverage = self.coverage.locked();
         (coverage.read_outage_ms, coverage.write_outage_ms) = (reads, writes);
@@ -292,10 +313,24 @@ impl Run<'_> {
             .waits()
             .during("the last admin action", || self.restore_members(cluster, pending))?;
         // Nor is anything known about a cluster that has broken an invariant, or that could not be healed.
-        if is_whole && self.monitor.violations().is_empty() && !session.has_problem(Cause::SetUp) {
-            check.require(true);
+        let is_sound = self.monitor.violations().is_empty() && !session.has_problem(Cause::SetUp);
+        if is_whole && is_sound && check.require(true) {
+            self.note_recovery(cluster);
         }
         Ok(true)
+    }
+
+    /// Records that the check after the last fault has ended. It has reported each node that is stuck.
+    fn note_recovery(&self, cluster: &Cluster) {
+        let session = &self.session;
+        if !session.system.capabilities().recovers {
+            return;
+        }
+        if let Some(node) = cluster.supervisor().lost().first() {
+            session.checks().miss(Check::Recovery, format!("the run gave up on {node}"));
+        }
+        let nodes = counted(cluster.supervisor().expected_nodes().len(), "node");
+        session.checks().hold(Check::Recovery, format!("{nodes} working as before the faults"));
     }
 
     pub(super) fn longest_fault(&self) -> anyhow::Result<Duration> {

@@ -4,8 +4,7 @@
 //! Once a session exists, errors become problems. Whatever was recorded is always checked.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -14,10 +13,12 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
 use ordeal_cluster::{Cluster, ClusterConfig, Crash, StartOptions};
+use ordeal_history::display::counted;
 use ordeal_history::{Budget, Header, Recorder};
 use ordeal_lab::Lab;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::Disks;
+use ordeal_output::checks::{Check, Checks};
 use ordeal_output::exit::Cause;
 use ordeal_output::interrupt::Interrupt;
 use ordeal_output::problem::{Problem, ProblemKind};
@@ -53,8 +54,8 @@ pub struct Session<'a> {
     /// Whether its cluster is prepared for function stalls.
     pub(super) has_stalls: bool,
     problems: Mutex<Vec<Problem>>,
+    checks: Mutex<Checks>,
     reported_crashes: Mutex<Vec<Crash>>,
-    is_workload_complete: AtomicBool,
 }
 
 impl<'a> Session<'a> {
@@ -87,13 +88,15 @@ impl<'a> Session<'a> {
             true => Recorder::create_at(&dir.history(), &header, origin)?,
             false => Recorder::create_empty(&dir.history(), origin)?,
         };
+        let mut checks = Checks::default();
+        checks.expect(Check::Crashes);
         Ok(Session {
             recorder: Arc::new(recorder),
             events: EventLog::create(&dir.events())?,
             has_stalls: false,
             problems: Mutex::default(),
+            checks: Mutex::new(checks),
             reported_crashes: Mutex::default(),
-            is_workload_complete: AtomicBool::new(false),
             plan,
             dir,
             origin,
@@ -134,6 +137,8 @@ impl<'a> Session<'a> {
         cluster.stop();
         // A node may also panic while it shuts down.
         self.report_crashes(&cluster);
+        let nodes = counted(cluster.nodes().len(), "node");
+        self.checks().hold(Check::Crashes, format!("{nodes} watched from start to stop"));
         cluster.disks().close()
     }
 
@@ -168,8 +173,11 @@ impl<'a> Session<'a> {
         self.report_error(synced);
         facts.system = self.system.name();
         // The diagnosis names the episodes. An error shows when the complete coverage is written.
-        coverage.iter().for_each(|(coverage, _)| _ = self.dir.write_coverage(coverage));
-        facts.is_workload_complete = self.is_workload_complete.load(Ordering::Relaxed);
+        if let Some((coverage, _)) = &coverage {
+            let _ = self.dir.write_coverage(coverage);
+            facts.coverage = coverage.clone();
+        }
+        facts.checks = self.checks().clone();
         // Those of the session come first.
         facts.problems.splice(..0, self.problems.locked().clone());
         let wait = self.screen.waits.begin("the checker");
@@ -258,9 +266,15 @@ impl<'a> Session<'a> {
         self.report(Problem::new(kind, description));
     }
 
-    /// Records that the workload has run to its end, final reads included.
-    pub(crate) fn complete_workload(&self) {
-        self.is_workload_complete.store(true, Ordering::Relaxed);
+    pub(crate) fn checks(&self) -> MutexGuard<'_, Checks> {
+        self.checks.locked()
+    }
+
+    /// Records and prints that a check cannot be evaluated, which the rest of the run treats as a problem.
+    pub(crate) fn report_missed(&self, check: Check, reason: impl Into<String>) {
+        let reason = reason.into();
+        self.checks().miss(check, &reason);
+        self.report(Problem::new(ProblemKind::Undecided, reason));
     }
 
     /// Records an error of the harness itself.

@@ -78,7 +78,7 @@ impl ChildRun {
     fn of_crash_test(profile: &str, summary: crash_test::Summary) -> ChildRun {
         let mut found = summary.problems();
         if summary.exit == Cause::Undecided.code() {
-            let reason = summary.weaknesses().first().map_or(summary.headline(), describe_weakness);
+            let reason = summary.unknown_reason().map_or(summary.headline(), str::to_owned);
             found.push((Problem::of(Cause::Undecided, reason), None));
         }
         let mut seen = BTreeSet::new();

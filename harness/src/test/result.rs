@@ -20,7 +20,7 @@ pub enum Outcome {
     Violation,
     /// A node crashed or did not recover.
     ClusterFailure,
-    /// The checker gave up, nothing was tested, or the cluster was still recovering.
+    /// A check could not have seen a failure, for example because the checker gave up.
     Unknown,
     /// The run missed a requirement or an availability limit.
     RequirementMissed,

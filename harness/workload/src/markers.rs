@@ -64,6 +64,10 @@ struct NodeReads {
     open: BTreeSet<usize>,
     /// The markers whose last read there was wrong.
     wrong: BTreeSet<usize>,
+    /// The newest marker that the node has shown in this round.
+    newest_shown: Option<usize>,
+    /// Whether it lacked an older one than that in the last round.
+    has_gap: bool,
 }
 
 impl Markers {
@@ -128,6 +132,16 @@ impl Markers {
         }
     }
 
+    /// Makes the next round at a node sample all markers, since a restart may have cost those that it has shown.
+    pub fn note_restart(&mut self, node: NodeId) {
+        self.nodes.entry(node).or_default().checked_changes = 0;
+    }
+
+    /// Returns the nodes that lack a marker although they have a newer one, which a mere lag does not explain.
+    pub fn nodes_with_gaps(&self) -> Vec<NodeId> {
+        self.nodes.iter().filter(|(_, reads)| reads.has_gap).map(|(node, _)| *node).collect()
+    }
+
     pub fn is_reading(&self) -> bool {
         self.nodes.values().any(|reads| !reads.queue.is_empty() || !reads.open.is_empty())
     }
@@ -159,6 +173,9 @@ impl Markers {
         };
         if self.states[number] == value.clone().map_or(State::Deleted, State::Written) {
             reads.wrong.remove(&number);
+            if value.is_some() {
+                reads.newest_shown = reads.newest_shown.max(Some(number));
+            }
             self.unconfirmed.remove(&number);
         } else {
             reads.wrong.insert(number);
@@ -179,6 +196,11 @@ impl Markers {
             reads.queue.clear();
             reads.open.clear();
             reads.wrong.retain(|&number| self.states[number] != State::Unknown);
+            let is_written = |number: &&usize| matches!(self.states[**number], State::Written(_));
+            let oldest_lacked = reads.wrong.iter().find(is_written);
+            let newest_shown = reads.newest_shown.take();
+            // A round in which no marker is new changes nothing.
+            reads.has_gap = oldest_lacked.is_some_and(|&lacked| reads.has_gap || Some(lacked) < newest_shown);
             if !reads.wrong.is_empty() {
                 divergent.push(node);
             }
@@ -284,6 +306,20 @@ mod tests {
                 assert_eq!(round(&mut markers, [&correct, broken]), [NodeId(2)]);
             }
             assert_eq!(round(&mut markers, [&correct, &correct]), []);
+        }
+    }
+
+    #[test]
+    fn a_node_that_only_lags_has_no_gap() {
+        let (_, correct) = run(2, 1_000, false);
+        for (lacked, expected) in [("kept15", &[][..]), ("kept6", &[NodeId(2)])] {
+            let (mut markers, _) = run(2, 1_000, false);
+            let mut replica = correct.clone();
+            replica.remove(lacked).unwrap();
+            assert_eq!(round(&mut markers, [&correct, &replica]), [NodeId(2)]);
+            assert_eq!(markers.nodes_with_gaps(), expected);
+            round(&mut markers, [&correct, &correct]);
+            assert_eq!(markers.nodes_with_gaps(), []);
         }
     }
 

@@ -16,6 +16,8 @@ const SAMPLE_SUCCESSES_MIN: usize = 3;
 const SUCCESSES_PER_FAILURE_MIN: usize = 3;
 /// The shortest time between two failures that are kept.
 const FAILURE_INTERVAL: Duration = Duration::from_millis(250);
+/// After this time without another, the clients are no longer trying.
+const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The records by the node that was asked, which may have passed a request on.
 #[derive(Clone, Default)]
@@ -92,6 +94,12 @@ impl WriteRecord {
     pub fn refusal_time(&self, healed: Instant) -> Duration {
         let first = self.failures.iter().find(|failure| failure.last_read >= Some(healed));
         first.zip(self.failures.last()).map_or(Duration::ZERO, |(first, last)| last.at - first.at)
+    }
+
+    /// Returns whether it has just refused a write, although it has answered a read since `healed`.
+    pub fn is_refusing(&self, healed: Instant) -> bool {
+        let last = self.failures.last();
+        last.is_some_and(|last| last.last_read >= Some(healed) && last.at.elapsed() < REFUSAL_AGE_MAX)
     }
 
     fn note_success(&mut self, now: Instant) {

@@ -293,9 +293,16 @@ impl Worker {
 
     /// Reads the markers that the nemesis wants checked at the worker's node.
     fn read_markers(&mut self) -> anyhow::Result<()> {
-        let Some(node) = self.role.node() else { return Ok(()) };
+        let node = match self.role {
+            Role::Pinned(node) | Role::Reader(node) => node,
+            Role::Alone(_) => self.first_node,
+            Role::Roaming | Role::Lossy => return Ok(()),
+        };
         loop {
             let Some(op) = self.observers.markers.locked().next_read(node) else { return Ok(()) };
+            if self.is_roaming() && self.client.return_to_first_node() {
+                self.process += self.stride;
+            }
             let completion = self.invoke_once(&op)?;
             self.observers.markers.locked().complete_read(node, &op, &completion);
         }

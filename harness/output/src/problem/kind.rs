@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::checks::Check;
 use crate::exit::Cause;
 
 /// The kind of a problem: its `kind` in `problems.json`.
@@ -64,6 +65,25 @@ impl ProblemKind {
             Self::Other => (Cause::SetUp, "problem", "The run passes its checks."),
         };
         Definition { cause, name, expectation }
+    }
+
+    /// Returns the check that such a problem fails. An error or a limit of the test fails none.
+    pub fn check(self) -> Option<Check> {
+        match self {
+            Self::Anomaly => Some(Check::History),
+            Self::Invariant | Self::Assertion => Some(Check::Assertions),
+            Self::Command => Some(Check::Commands),
+            Self::NotDurable | Self::FailedCheck | Self::CheckTimeout => Some(Check::Durability),
+            Self::Crash => Some(Check::Crashes),
+            Self::NotRecovered | Self::NotRestarted => Some(Check::Recovery),
+            Self::Availability => Some(Check::Availability),
+            Self::Requirement
+            | Self::Undecided
+            | Self::Interrupted
+            | Self::SetUp
+            | Self::Internal
+            | Self::Other => None,
+        }
     }
 
     /// Returns the kind for a failed step, or for a caller of the public API, that has only a cause.

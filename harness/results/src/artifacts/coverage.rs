@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ordeal_history::display::counted;
 use ordeal_lab::disk::DiskModel;
 use ordeal_plan::{FaultKind, KindSet, seconds};
+use ordeal_system::external::commands::Kind;
 use ordeal_system::{Assertion, Assertions, NodeRole};
 use serde::{Deserialize, Serialize};
 
@@ -55,9 +56,6 @@ pub struct Coverage {
     pub weak: Vec<Weakness>,
     /// The nodes on which the run gave up, because they kept crashing or did not recover.
     pub lost_nodes: Vec<String>,
-    /// The nodes that got too few operations before the first fault for a check that they serve clients again.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unchecked_nodes: Vec<String>,
     /// The roles that inherit the port named `client`, and did not listen on it before the first fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub roles_without_client_port: Vec<String>,
@@ -131,6 +129,9 @@ pub struct ActionCount {
     pub succeeded: u64,
     /// Those that were refused, or got no answer in time.
     pub failed: u64,
+    /// The error of the last of those.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
 }
 
 /// The commands of a run.
@@ -227,6 +228,19 @@ pub struct Weakness {
 impl Weakness {
     /// The kind of a run in which few operations completed.
     pub const FEW_OPERATIONS: &str = "few-operations";
+}
+
+impl CommandCounts {
+    /// Returns the commands of some kinds that never exited with 0.
+    pub(crate) fn unfinished(&self, is_wanted: impl Fn(Kind) -> bool) -> Vec<&str> {
+        let names = self.succeeded.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name.as_str());
+        names.filter(|name| Kind::of(name).is_some_and(&is_wanted)).collect()
+    }
+
+    /// Says what those did.
+    pub(crate) fn lack(&self) -> &'static str {
+        if self.harmless_exit_code.is_some() { "never succeeded" } else { "never ran to the end" }
+    }
 }
 
 impl AuditCounts {

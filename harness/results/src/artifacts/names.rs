@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 
+use ordeal_output::checks::Status;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::NodeNames;
 
@@ -60,6 +61,17 @@ impl RunResult {
             }
             _ => of_history(&summary.sentence),
         };
+        for check in &mut summary.checks {
+            check.detail = match check.status {
+                // A failure has the words of its problem.
+                Status::Failed => {
+                    let problem =
+                        self.problems.iter().find(|problem| problem.kind.check() == Some(check.check));
+                    problem.map_or_else(|| check.detail.clone(), Problem::headline)
+                }
+                Status::Held | Status::NotEvaluated => of_history(&check.detail),
+            };
+        }
         for anomaly in &mut summary.anomalies {
             anomaly.sentence = of_history(&anomaly.sentence);
         }

@@ -1,5 +1,6 @@
 //! `problems.json`: the typed problems of a run. The `findings` of its summary are derived from them.
 
+use ordeal_output::checks::{Checks, Conclusion};
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::signature::{normalize, with_loss, without_values};
 use ordeal_output::problem::{Problem, ProblemKind};
@@ -20,11 +21,18 @@ struct Stored {
 }
 
 impl RunResult {
-    /// Derives the findings and the exit code from these problems, and stores them. Nothing else sets the two.
-    pub fn set_problems(&mut self, mut problems: Vec<Problem>) -> Result<(), StoreError> {
-        problems.sort_by_key(|problem| problem.cause.rank());
+    /// Concludes the run again, with other problems.
+    pub fn set_problems(&mut self, problems: Vec<Problem>) -> Result<(), StoreError> {
+        let checks = Checks::from(std::mem::take(&mut self.summary.checks));
+        self.set_conclusion(checks.conclude(problems))
+    }
+
+    /// Sets the checks, the findings and the exit code, and stores the problems. Nothing else sets them.
+    pub(crate) fn set_conclusion(&mut self, conclusion: Conclusion) -> Result<(), StoreError> {
+        let Conclusion { checks, problems, exit } = conclusion;
+        self.summary.checks = checks;
         self.summary.findings = problems.iter().map(Finding::of).collect();
-        self.summary.exit = self.summary.findings.first().map_or(0, |first| first.code);
+        self.summary.exit = exit;
         self.problems.clone_from(&problems);
         if problems.is_empty() {
             return Ok(());

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use ordeal_lab::LabKind;
+use ordeal_output::checks::CheckResult;
 use ordeal_plan::{FaultKind, Settings};
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,9 @@ pub struct Summary {
     pub exit: u8,
     /// The reasons for a non-zero exit code, the most important first.
     pub findings: Vec<Finding>,
+    /// How each check has ended. Runs of earlier releases have none.
+    #[serde(default)]
+    pub checks: Vec<CheckResult>,
     /// The name of the scenario, or `None` if the run followed a plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,

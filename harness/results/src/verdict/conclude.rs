@@ -3,12 +3,14 @@
 use ordeal_history::{Budget, History, Progress, Report, Verdict};
 use ordeal_lab::LabKind;
 use ordeal_lab::net::impairment::{JOURNAL, Window};
+use ordeal_output::checks::{Check, Checks};
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::signature::{normalize, signature};
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::{FaultKind, Plan, has_episodes};
 
 use super::availability::{RequestLog, split};
+use super::checks::NO_COMPLETED_OPERATIONS;
 use super::history_check::HistoryCheck;
 use super::metrics::{Metrics, metrics, window};
 use super::requests::requests;
@@ -16,11 +18,11 @@ use super::require::{Required, check_requirements};
 use super::stop::{self, SavedFile};
 use super::untested::no_effect_warning;
 use super::workload::{RunCheck, check_run};
-use super::{check as words, dead_threads, diagnosis, kept_promise};
+use super::{check as words, checks, dead_threads, diagnosis, kept_promise};
 use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{
-    Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Measure, RunDir, RunResult, RunVerdict,
-    SUMMARY_VERSION, StoreError, Summary, Warning, WarningKind, WireCounts, anomaly_problem, spans,
+    Availability, Coverage, Event, FaultCount, FaultSpan, FaultUnavailability, Measure, RunDir, RunResult,
+    RunVerdict, SUMMARY_VERSION, StoreError, Summary, Warning, WireCounts, anomaly_problem, spans,
 };
 
 /// Measurements from the end of a run that its files do not hold.
@@ -37,8 +39,10 @@ pub struct RunStats {
 pub struct RunFacts {
     /// The problems found so far.
     pub problems: Vec<Problem>,
-    /// Whether the workload has run to its end. Its history is then judged whatever else has failed, such as a node.
-    pub is_workload_complete: bool,
+    /// The checks that are due, with the results of those that need the cluster.
+    pub checks: Checks,
+    /// The counts of the assertions and the commands.
+    pub coverage: Coverage,
     /// The name of the system under test.
     pub system: String,
     /// The network backend.
@@ -77,8 +81,6 @@ pub struct Concluded {
     pub packets: Option<Window>,
 }
 
-/// The finding for a system that never replied.
-const NO_COMPLETED_OPERATIONS: &str = "no operation has a known outcome";
 /// The limits of a packet diagram that stays readable.
 const PACKETS_MAX: usize = 150;
 const PACKETS_REACH_NS: u64 = 250_000_000;
@@ -114,13 +116,6 @@ pub fn conclude(
     let mut check = check_run(dir, &spans(&events), budget, true, progress)?;
     add_kept_promise(dir, &mut check, &spans(&events), budget);
     let warnings = detailed_warnings(dir, &events);
-    // The wait was cut short for a violation. If the final check has not confirmed that, the run must not pass.
-    if let Some(cut) = warnings.iter().find(|warning| warning.kind == WarningKind::RecoveryCutShort)
-        && check.checked.report.verdict == Verdict::Valid
-        && !has(&problems, Cause::NotLinearizable)
-    {
-        problems.push(Problem::new(ProblemKind::Undecided, cut.sentence()));
-    }
     // A full disk must not hide a finding.
     let workload_error = check.record.as_ref().and_then(|record| dir.write_workload(record).err());
     let results_error = check.results.as_ref().and_then(|results| dir.write_results(results).err());
@@ -129,7 +124,7 @@ pub fn conclude(
     problems.extend(errors.into_iter().flatten().map(|error| Problem::new(ProblemKind::SetUp, error)));
     // A test that ended early has not checked enough to be valid.
     let has_ended_early =
-        has(&problems, Cause::SetUp) || (!facts.is_workload_complete && !problems.is_empty());
+        has(&problems, Cause::SetUp) || (!facts.checks.has_held(Check::FinalReads) && !problems.is_empty());
     facts.broke_off |= check.needs_whole_run && has_ended_early;
     if !facts.broke_off {
         problems.extend(check.problems.iter().cloned());
@@ -140,7 +135,7 @@ pub fn conclude(
     let kinds = LoggedKinds::in_events(&events);
     let required =
         check_requirements(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default(), &kinds);
-    let verdict = verdict(&facts, &check, &problems);
+    let mut verdict = verdict(&facts, &check, &problems);
     add_problems_of_history(&mut problems, &check, &events);
     problems.extend(missed_limits(&facts, &run_metrics, &required));
     for problem in &mut problems {
@@ -149,12 +144,15 @@ pub fn conclude(
                 signature(problem.cause, &format!("{scenario}: {}", normalize(&problem.message)));
         }
     }
-    problems.sort_by_key(|problem| problem.cause.rank());
+    let conclusion = evaluate(&mut facts, &check, &required).conclude(problems);
+    if verdict == RunVerdict::Valid && conclusion.exit == Cause::Undecided.code() {
+        verdict = RunVerdict::NotJudged;
+    }
     let mut summary = summarize(dir, &plan, facts, verdict, &check, &events, &run_metrics);
-    summary.sentence = sentence(verdict, &check, problems.first());
+    summary.sentence = sentence(verdict, &check, conclusion.problems.first());
     // If set-up failed, warnings about faults that never happened would only be noise.
-    if !checked.history.operations.is_empty() || !has(&problems, Cause::SetUp) {
-        summary.warnings = run_warnings(checked, &required, &events, &summary.faults, &kinds);
+    if !checked.history.operations.is_empty() || !has(&conclusion.problems, Cause::SetUp) {
+        summary.warnings = run_warnings(checked, &events, &summary.faults, &kinds);
     }
     summary.warnings.splice(..0, warnings.iter().map(Warning::sentence));
     summary.availability = unavailability.map(Availability::of);
@@ -166,7 +164,7 @@ pub fn conclude(
     }
     let mut result = RunResult::load(summary);
     // Without the file, the problems are rebuilt from the findings.
-    let _ = result.set_problems(problems);
+    let _ = result.set_conclusion(conclusion);
     if let Some(diagnosis) = diagnosis::of_run(&result, Some(&check)) {
         // Without the file, the diagnosis is computed when it is needed.
         let _ = dir.write_diagnosis(&diagnosis);
@@ -202,6 +200,20 @@ pub fn reload(mut result: RunResult) -> anyhow::Result<Concluded> {
         saved_files: stop::saved_files(dir),
         packets,
     })
+}
+
+/// Adds the checks that follow from the files to those of the driver.
+fn evaluate(facts: &mut RunFacts, check: &RunCheck, required: &Required) -> Checks {
+    let mut all = std::mem::take(&mut facts.checks);
+    let coverage = &facts.coverage;
+    let evidence = counting_completed(&check.headline, &check.checked.report);
+    checks::of_histories(&mut all, check, &evidence, facts.broke_off);
+    checks::of_assertions(&mut all, coverage);
+    if let Some(commands) = &coverage.commands {
+        checks::of_commands(&mut all, commands);
+    }
+    checks::of_requirements(&mut all, required, coverage.commands.as_ref());
+    all
 }
 
 /// After a violation that needs no fault, notes the strongest promise that the history keeps.
@@ -280,6 +292,7 @@ fn summarize(
         sentence: String::new(),
         exit: 0,
         findings: Vec::new(),
+        checks: Vec::new(),
         scenario: plan.scenario.clone(),
         system: facts.system,
         lab: facts.lab,
@@ -317,12 +330,11 @@ fn counting_completed(sentence: &str, report: &Report) -> String {
 /// Returns the warnings that accompany the verdict.
 fn run_warnings(
     checked: &HistoryCheck,
-    required: &Required,
     events: &[Event],
     faults: &[FaultCount],
     kinds: &LoggedKinds,
 ) -> Vec<String> {
-    let mut run_warnings = [&checked.warnings[..], &required.untested, &stop::warnings(events)].concat();
+    let mut run_warnings = [&checked.warnings[..], &stop::warnings(events)].concat();
     run_warnings.extend(faults.iter().filter_map(|count| no_effect_warning(count, kinds)));
     run_warnings
 }
@@ -331,10 +343,6 @@ fn run_warnings(
 fn add_problems_of_history(problems: &mut Vec<Problem>, check: &RunCheck, events: &[Event]) {
     let RunCheck { checked: HistoryCheck { report, .. }, headline, anomalies, record, .. } = check;
     match report.verdict {
-        // Nothing was checked. Report that, unless another problem explains it.
-        Verdict::Valid if report.counts.known() == 0 && problems.is_empty() => {
-            problems.push(Problem::new(ProblemKind::Undecided, NO_COMPLETED_OPERATIONS));
-        }
         Verdict::Valid => {}
         Verdict::Invalid => {
             let effect = check.impact.as_ref().and_then(diagnosis::effect);

@@ -23,6 +23,11 @@ pub fn complete(coverage: &mut Coverage, run: &Concluded) {
         coverage.count("snapshot installed", count);
     }
 
+    // An action that never worked has not run.
+    for (name, count) in coverage.actions.clone() {
+        coverage.count(&format!("{name} in the background"), count.succeeded);
+    }
+
     let spans = spans(&run.events);
     super::roles::count_operations(&mut coverage.by_role, &spans, &run.history);
     super::roles::count_stalls(coverage, run);

@@ -2,8 +2,6 @@
 
 use ordeal_history::{Budget, History, Progress, Report, check};
 
-use super::untested::Observations;
-
 /// A history and the result of checking it.
 pub(crate) struct HistoryCheck {
     /// The history.
@@ -14,17 +12,14 @@ pub(crate) struct HistoryCheck {
     pub warnings: Vec<String>,
 }
 
-/// Checks a history, and adds to `warnings` if it tested nothing.
+/// Checks a history.
 #[must_use]
 pub(crate) fn check_history(
     history: History,
-    mut warnings: Vec<String>,
+    warnings: Vec<String>,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> HistoryCheck {
     let report = check(&history, budget, progress);
-    let mut observed = Observations::default();
-    observed.add(&history);
-    warnings.extend(observed.warning());
     HistoryCheck { history, report, warnings }
 }

@@ -4,6 +4,7 @@
 
 mod availability;
 mod check;
+pub mod checks;
 mod conclude;
 pub mod coverage;
 mod dead_threads;

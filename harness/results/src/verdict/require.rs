@@ -4,18 +4,17 @@ use std::cmp::Reverse;
 
 use ordeal_plan::seconds;
 
-use super::weak::weakness;
 use crate::artifacts::fault_log::LoggedKinds;
-use crate::artifacts::{
-    Availability, Coverage, FaultUnavailability, Metric, Requirement, Summary, Weakness, percent,
-};
+use crate::artifacts::{FaultUnavailability, Metric, Requirement, percent};
 
 /// The result of checking availability requirements.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Required {
+    /// The number of requirements.
+    pub count: usize,
     /// A sentence for each violated requirement.
     pub broken: Vec<String>,
-    /// A warning for each requirement that held only because no fault had its metric.
+    /// The same for each whose metric no fault had.
     pub untested: Vec<String>,
 }
 
@@ -26,7 +25,7 @@ pub fn check_requirements(
     faults: &[FaultUnavailability],
     kinds: &LoggedKinds,
 ) -> Required {
-    let mut required = Required::default();
+    let mut required = Required { count: limits.len(), ..Required::default() };
     for requirement in limits {
         let mut measured = measurements(requirement, faults, kinds);
         if measured.is_empty() {
@@ -41,24 +40,6 @@ pub fn check_requirements(
         }
     }
     required
-}
-
-/// Returns the weakness of a run that has met its requirements without measuring them.
-pub(super) fn unmeasured(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
-    const KIND: &str = "unmeasured-availability";
-    let requirements = summary.run_dir().read_requirements().ok().filter(|all| !all.is_empty())?;
-    if coverage.commands.as_ref().is_some_and(|commands| commands.harmless_exit_code.is_none()) {
-        let reason = "--require measured nothing, because the commands cannot report a failed request";
-        return Some(weakness(
-            KIND,
-            reason,
-            "`harmless_exit_code = 75` in [commands], and exit with 75 after one",
-        ));
-    }
-    let kinds = LoggedKinds::read(&summary.run_dir());
-    let availability = summary.availability.clone().unwrap_or_default();
-    let first = requirements.iter().find(|limit| !is_measured(limit, &availability, &kinds))?;
-    Some(weakness(KIND, untested(first), "a longer --time, or more operations before each fault"))
 }
 
 /// The value of a limit's metric for one fault.
@@ -81,16 +62,6 @@ fn measurements<'a>(
         }
     }
     measurements
-}
-
-fn is_measured(limit: &Requirement, availability: &Availability, kinds: &LoggedKinds) -> bool {
-    // Only the worst values cover all faults of a long run, and only the listed faults have their true kinds.
-    for worst in &availability.worst {
-        if limit.applies_to(worst.kind) && worst.metrics.number(limit.metric).is_some() {
-            return true;
-        }
-    }
-    !measurements(limit, &availability.faults, kinds).is_empty()
 }
 
 fn untested(requirement: &Requirement) -> String {

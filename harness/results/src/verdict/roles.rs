@@ -9,7 +9,7 @@ use ordeal_system::NodeRole;
 use ordeal_system::external::commands::Kind;
 
 use super::Concluded;
-use super::weak::weakness;
+use super::weak::{MISSING_FAULTS, weakness};
 use crate::artifacts::{Coverage, FaultSpan, FaultTable, Weakness, spans};
 
 /// Almost nothing ran during the faults if fewer operations than this began, and fewer ended.
@@ -53,14 +53,18 @@ pub(super) fn spared_roles(coverage: &Coverage, time: &str) -> Option<Weakness> 
         true => "a fault for each role, or `faults = []` for one that is not under test".to_owned(),
         false => format!("{time}, or `faults = []` for a role that is not under test"),
     };
-    Some(weakness("spared-roles", format!("no fault hit {names}"), hint))
+    Some(weakness(MISSING_FAULTS, format!("no fault hit {names}"), hint))
 }
 
 pub(super) fn idle_faults(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
     let more = if coverage.commands.is_some() { "shorter commands" } else { "a higher --rate" };
     let hint = format!("more --clients, {more}, or {time}");
     if let Some(names) = names_where(coverage, |role| coverage.by_role.was_idle(role)) {
-        return Some(weakness("idle-faults", format!("no operation ran during the faults of {names}"), hint));
+        return Some(weakness(
+            Weakness::FEW_OPERATIONS,
+            format!("no operation ran during the faults of {names}"),
+            hint,
+        ));
     }
     // Such a command is the whole workload, and lasts through all faults.
     let mut commands = coverage.commands.iter().flat_map(|commands| commands.succeeded.keys());
@@ -75,7 +79,11 @@ pub(super) fn idle_faults(coverage: &Coverage, run: &Concluded, time: &str) -> O
     };
     let count: u64 = std::cmp::max(within(&times.began), within(&times.ended));
     (count < OPERATIONS_MIN).then(|| {
-        weakness("idle-faults", format!("almost nothing ran during the faults: {count} operations"), hint)
+        weakness(
+            Weakness::FEW_OPERATIONS,
+            format!("almost nothing ran during the faults: {count} operations"),
+            hint,
+        )
     })
 }
 

@@ -1,6 +1,6 @@
 //! Selects the stalls that may have caused a failure, and reports a weakness if stalls had no effect.
 
-use super::weak::weakness;
+use super::weak::{SKIPPED_FAULTS, weakness};
 use crate::artifacts::{Coverage, Stall, Weakness};
 
 const SUSPECTS_MAX: usize = 5;
@@ -43,7 +43,7 @@ pub(super) fn missing_stalls(coverage: &Coverage) -> Option<Weakness> {
         ),
         _ => return None,
     };
-    Some(weakness("missing-stalls", reason, hint))
+    Some(weakness(SKIPPED_FAULTS, reason, hint))
 }
 
 #[cfg(test)]

@@ -1,10 +1,13 @@
-//! Decides whether a run that passed tested so little that its verdict must say so.
+//! Decides whether a run that passed tried so much less than it planned that its verdict must say so.
+//!
+//! Reasons share a kind if they have the same remedy. A run that could not have seen a failure is not weak: one of its
+//! checks is not evaluated, and it does not pass.
 
 use std::collections::BTreeSet;
 
+use ordeal_history::display::printable;
 use ordeal_plan::{Entry, Fault, FaultKind, KindSet, Options, Role, Settings, TIME_MS_MAX, Victims, seconds};
 use ordeal_system::NodeRole;
-use ordeal_system::external::commands::Kind;
 
 use super::Concluded;
 use crate::artifacts::fault_log::LoggedKinds;
@@ -16,20 +19,15 @@ const COMPLETED_PERCENT_MIN: usize = 15;
 const COMPLETED_MIN: usize = 100;
 /// The skipped faults that a weakness names, so that it fits a few lines. The coverage has all.
 const SKIPPED_NAMED_MAX: usize = 3;
-const NO_FAULTS: &str = "no-faults";
+/// Faults make many turns of an action fail, so only this many without a success show that it does not work.
+const ACTION_FAILURES_MIN: u64 = 3;
+/// A planned fault, role or episode did not get its turn.
+pub(super) const MISSING_FAULTS: &str = "missing-faults";
+/// A fault that the user asked for could not happen as it is written.
+pub(super) const SKIPPED_FAULTS: &str = "skipped-faults";
 /// The weaknesses for which more time is a remedy.
-const LACKS_TIME: [&str; 10] = [
-    Weakness::FEW_OPERATIONS,
-    "idle-faults",
-    "missing-episodes",
-    "missing-faults",
-    "no-failover",
-    "short-episodes",
-    "spared-roles",
-    "unfinished-commands",
-    "unreached-episodes",
-    "unreached-states",
-];
+const LACKS_TIME: [&str; 5] =
+    [Weakness::FEW_OPERATIONS, MISSING_FAULTS, "no-failover", "unreached-episodes", "unreached-states"];
 
 /// The coverage that a run was meant to have.
 pub struct Expected {
@@ -82,17 +80,14 @@ pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> 
         unfired_triggers(coverage),
         super::stalls::missing_stalls(coverage),
         unconfirmed_restart(coverage),
-        unchecked_recovery(coverage, &run.result.summary),
         short_episodes(coverage, time),
         missing_episodes(coverage, run, time).filter(|_| expected.is_time_auto),
         // The speed of commands is their own.
         operations.filter(|_| coverage.commands.is_none()),
-        unfinished_commands(coverage, time),
+        unfinished_drivers(coverage, time),
+        failed_actions(coverage),
         early_commands(coverage),
         no_victim(coverage, &run.result.summary),
-        unreadable_assertions(coverage),
-        incomplete_assertions(coverage),
-        super::require::unmeasured(coverage, &run.result.summary),
         closed_client_port(coverage),
     ]
     .into_iter()
@@ -102,9 +97,13 @@ pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> 
 
 /// Returns advice for a run that passed with few episodes, unless its weaknesses give the same.
 pub fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<String> {
-    let is_new =
-        coverage.weak.iter().all(|it| !LACKS_TIME.contains(&it.kind.as_str()) && it.kind != NO_FAULTS);
-    (has_tested_little(coverage, run) && is_new && has_drawn_episodes(run) && !expected.is_time_auto)
+    let is_new = coverage.weak.iter().all(|it| !LACKS_TIME.contains(&it.kind.as_str()));
+    let has_victim = no_victim(coverage, &run.result.summary).is_none();
+    (has_tested_little(coverage, run)
+        && is_new
+        && has_victim
+        && has_drawn_episodes(run)
+        && !expected.is_time_auto)
         .then(|| "try --time auto, which gives every episode a turn".to_owned())
 }
 
@@ -137,7 +136,7 @@ fn missing_episodes(coverage: &Coverage, run: &Concluded, time: &str) -> Option<
         BTreeSet::from_iter(run.plan.entries.iter().filter_map(|entry| Some(entry.episode()?.name.clone())));
     names.retain(|name| coverage.episodes.iter().all(|episode| episode.name != *name));
     let names = Vec::from_iter(names).join(", ");
-    (!names.is_empty()).then(|| weakness("missing-episodes", format!("no time for {names}"), time))
+    (!names.is_empty()).then(|| weakness(MISSING_FAULTS, format!("no time for {names}"), time))
 }
 
 fn no_failover(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
@@ -184,7 +183,7 @@ fn missing_faults(
     } else {
         format!("{time}, or --first {}", names.join(","))
     };
-    Some(weakness("missing-faults", format!("never injected: {kinds}"), hint))
+    Some(weakness(MISSING_FAULTS, format!("never injected: {kinds}"), hint))
 }
 
 fn skipped_faults(coverage: &Coverage) -> Option<Weakness> {
@@ -197,7 +196,7 @@ fn skipped_faults(coverage: &Coverage) -> Option<Weakness> {
     if !others.is_empty() {
         reason += &format!("; and {} more", others.len());
     }
-    Some(weakness("skipped-faults", reason, "other times or nodes for those lines of the schedule"))
+    Some(weakness(SKIPPED_FAULTS, reason, "other times or nodes for those lines of the schedule"))
 }
 
 /// A built-in episode tries a goal that a correct system may refuse, but the user's own is the point of the test.
@@ -228,25 +227,33 @@ fn unreached_states(coverage: &Coverage, expected: &ExpectedStates, time: &str) 
 fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {
     (!coverage.unfired_triggers.is_empty()).then(|| {
         let reason = format!("never fired: {}", coverage.unfired_triggers.join("; "));
-        weakness("unfired-triggers", reason, "an event from the run's observations.jsonl, or a longer --time")
+        weakness(SKIPPED_FAULTS, reason, "an event from the run's observations.jsonl, or a longer --time")
     })
 }
 
-fn unfinished_commands(coverage: &Coverage, time: &str) -> Option<Weakness> {
-    let counts = coverage.commands.as_ref()?.succeeded.iter();
-    let names = Vec::from_iter(counts.filter(|(_, count)| **count == 0).map(|(name, _)| name.as_str()));
-    let hint = match names.iter().all(|name| Kind::of(name) == Some(Kind::Finally)) {
-        true => {
-            "the prefix eventually_, because finally_ is skipped once a command has been killed".to_owned()
+fn unfinished_drivers(coverage: &Coverage, time: &str) -> Option<Weakness> {
+    let commands = coverage.commands.as_ref()?;
+    let names = commands.unfinished(|kind| !kind.is_check()).join(", ");
+    if names.is_empty() {
+        return None;
+    }
+    let hint = format!("{time}, or a longer `timeout` in [commands]");
+    Some(weakness(Weakness::FEW_OPERATIONS, format!("{}: {names}", commands.lack()), hint))
+}
+
+fn failed_actions(coverage: &Coverage) -> Option<Weakness> {
+    let mut reasons = Vec::new();
+    for (name, count) in &coverage.actions {
+        if count.succeeded == 0 && count.failed >= ACTION_FAILURES_MIN {
+            let error = count.last_error.as_deref().unwrap_or_default();
+            reasons.push(format!("the action {name} failed in all {} tries: {error}", count.failed));
         }
-        false => format!("{time}, or a longer `timeout` in [commands]"),
-    };
-    let lack = match coverage.commands.as_ref()?.harmless_exit_code {
-        Some(_) => "never succeeded",
-        None => "never ran to the end",
-    };
-    (!names.is_empty())
-        .then(|| weakness("unfinished-commands", format!("{lack}: {}", names.join(", ")), hint))
+    }
+    if reasons.is_empty() {
+        return None;
+    }
+    let hint = "to correct it in [actions]; `ordeal logs` has each try";
+    Some(weakness("failed-actions", printable(&reasons.join("; ")), hint))
 }
 
 fn early_commands(coverage: &Coverage) -> Option<Weakness> {
@@ -272,21 +279,8 @@ fn no_victim(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
     let has_no_victim = are_all_spared && summary.faults.iter().all(|count| count.verified == 0);
     (coverage.commands.is_some() && !kinds.is_empty() && has_no_victim).then(|| {
         let hint = "`faults = [\"kill\"]` for a service that has commands, which is otherwise spared";
-        weakness(NO_FAULTS, "no fault was injected", hint)
+        weakness(SKIPPED_FAULTS, "no fault was injected", hint)
     })
-}
-
-fn unreadable_assertions(coverage: &Coverage) -> Option<Weakness> {
-    let (count, first) = (coverage.assertions.unreadable, coverage.assertions.first_unreadable.as_ref()?);
-    let hint = "lines of valid JSON, under 8 MiB, with the fields that the Antithesis SDKs write";
-    let reason = format!("unreadable assertions: {count}, the first in {first}");
-    Some(weakness("unreadable-assertions", reason, hint))
-}
-
-fn incomplete_assertions(coverage: &Coverage) -> Option<Weakness> {
-    let first = coverage.assertions.first_incomplete.as_ref()?;
-    let hint = "a machine with FUSE, an SDK that flushes each line, and in Go only finite numbers";
-    Some(weakness("incomplete-assertions", format!("assertions may be lost: {first}"), hint))
 }
 
 fn unconfirmed_restart(coverage: &Coverage) -> Option<Weakness> {
@@ -294,19 +288,11 @@ fn unconfirmed_restart(coverage: &Coverage) -> Option<Weakness> {
     Some(weakness("unconfirmed-restart", coverage.audit.as_ref()?.unconfirmed.clone()?, hint))
 }
 
-fn unchecked_recovery(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
-    let nodes = coverage.unchecked_nodes.join(", ");
-    (!nodes.is_empty() && summary.faults.iter().any(|it| it.verified > 0)).then(|| {
-        let reason = format!("too few operations before the first fault to check the recovery of {nodes}");
-        weakness("unchecked-recovery", reason, "a higher --rate, or more --clients")
-    })
-}
-
 fn short_episodes(coverage: &Coverage, time: &str) -> Option<Weakness> {
     let (short, all) = (coverage.episodes_cut_short, coverage.episodes.len() as u64);
     // The end of the run cuts one short.
     (short > 1 && 2 * short >= all)
-        .then(|| weakness("short-episodes", format!("{short} of {all} episodes ran out of time"), time))
+        .then(|| weakness(MISSING_FAULTS, format!("{short} of {all} episodes ran out of time"), time))
 }
 
 fn few_operations(

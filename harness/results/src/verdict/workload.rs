@@ -38,6 +38,9 @@ pub(super) struct RunCheck {
     pub(super) keys: usize,
     /// Reasons for a failure besides the checker's verdict.
     pub(super) problems: Vec<Problem>,
+    /// The workloads that ran beside it and passed, and the reason for each that has no verdict.
+    pub(super) valid_sides: Vec<String>,
+    pub(super) undecided_sides: Vec<String>,
     /// Why the workload's own checker gave no verdict.
     pub(super) error: Option<String>,
     /// Whether the verdict depends on the final reads.
@@ -132,7 +135,7 @@ pub(super) fn check_run(
         check.results =
             Some(measure(dir, required, &all[0].rows()?, check.set.as_ref(), &mut check.problems));
     }
-    // A command that never ran to its end only makes the run weak.
+    // Commands have a check of their own.
     let has_commands = || dir.read_coverage().is_some_and(|coverage| coverage.commands.is_some());
     if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value && !has_commands() {
         // A system that refuses every request of some kind would otherwise pass. A queue that pops has no `ack`.
@@ -166,6 +169,8 @@ impl RunCheck {
             headline,
             keys,
             problems,
+            valid_sides: Vec::new(),
+            undecided_sides: Vec::new(),
             error,
             needs_whole_run,
             set,
@@ -175,7 +180,7 @@ impl RunCheck {
         }
     }
 
-    /// Adds the result of a workload that ran beside the run's own. Only its violations change the verdict.
+    /// Adds the result of a workload that ran beside the run's own.
     fn merge(&mut self, at: usize, name: &str, other: RunCheck) {
         self.result.completed.extend(other.result.completed);
         for (kind, count) in other.result.permitted {
@@ -183,8 +188,8 @@ impl RunCheck {
         }
         let headline = format!("{name} workload: {}", other.headline);
         match (other.checked.report.verdict, self.checked.report.verdict) {
-            (Verdict::Valid, _) => {}
-            (Verdict::Unknown, _) => self.checked.warnings.push(headline),
+            (Verdict::Valid, _) => self.valid_sides.push(name.to_owned()),
+            (Verdict::Unknown, _) => self.undecided_sides.push(headline.replacen("unknown: ", "", 1)),
             (Verdict::Invalid, Verdict::Invalid) => {
                 self.problems.push(match other.anomalies.first() {
                     Some(anomaly) => further_anomaly_problem(&headline, anomaly),

@@ -18,6 +18,7 @@ use ordeal_crash::restart::site::{ClusterState, Original, Remains, Site};
 use ordeal_crash::restart::survivors::Survivors;
 use ordeal_lab::disk::image::Image;
 use ordeal_lab::disk::{DiskModel, Torn};
+use ordeal_output::checks::Check;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::seconds;
 use ordeal_results::artifacts::{AuditCounts, Event};
@@ -99,6 +100,10 @@ impl Run<'_> {
             true => Ok(()),
             false => self.restart_copies(remains, (suspicions, &points), &mut counts),
         };
+        if let count @ 1.. = counts.crash_states_restarted + counts.refuted {
+            let evidence = format!("{count} restarts from a simulated crash kept the acknowledged writes");
+            self.session.checks().hold(Check::Durability, evidence);
+        }
         counts.notes = audit.notes.locked().clone();
         self.coverage.locked().audit = Some(counts);
         result
@@ -246,6 +251,9 @@ impl Run<'_> {
         let (session, dir) = (&self.session, self.session.dir.path().join(DIR));
         let again = original.at_site(&dir, |site| {
             if let Recovered::Invalid(_) = site.restart(control)? {
+                let reason = "an intact copy of the simulated disks does not restart, so the audit can confirm nothing; \
+                              keep all of a node's files in its data directory";
+                session.checks().miss(Check::Durability, reason);
                 return Ok(Err("so did an intact copy of the data"));
             }
             for _ in 0..REPETITIONS_MAX {

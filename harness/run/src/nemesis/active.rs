@@ -43,6 +43,10 @@ impl ActiveFaults {
         state.in_force > 0 || state.last_end.is_some_and(|end| end + GRACE_PERIOD >= moment)
     }
 
+    pub(crate) fn has_one_just_ended(&self) -> bool {
+        self.state.locked().last_end.is_some_and(|end| end.elapsed() < GRACE_PERIOD)
+    }
+
     /// Acquires the lock for choosing a process and stopping it.
     pub fn turn(&self) -> MutexGuard<'_, ()> {
         self.turn.locked()

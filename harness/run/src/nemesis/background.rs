@@ -1,7 +1,7 @@
 //! Runs the system's maintenance actions at random times, beside the faults.
 //!
 //! Each pair of an action and a node has a thread, so actions overlap each other, the faults and the recovery from
-//! them. The faults make many of them fail, so a failure is only logged and counted.
+//! them. The faults make many of them fail, so a failure is only logged and counted. One that never works makes the run weak.
 //!
 //! An action may be disruptive, as a restart is, and must not keep the cluster down. A thread therefore repeats its
 //! action only once an operation has completed, and none begins while a recovery is overdue.
@@ -82,10 +82,9 @@ impl Run<'_> {
             Err(error) => {
                 count.failed += 1;
                 let reason = format!("{error:#}");
-                log(&format!(
-                    "{name} on {node} did not finish: {}",
-                    reason.lines().next().unwrap_or_default()
-                ));
+                let reason = reason.lines().next().unwrap_or_default();
+                log(&format!("{name} on {node} did not finish: {reason}"));
+                count.last_error = Some(reason.to_owned());
                 Duration::ZERO
             }
         }

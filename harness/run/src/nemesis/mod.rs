@@ -1,7 +1,8 @@
 //! The nemesis injects a run's faults.
 //!
 //! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them,
-//! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own. `background` runs the
+//! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own. `returns` checks the
+//! nodes after each. `background` runs the
 //! system's maintenance actions beside either. `manual` takes the faults of a local cluster, which has no plan.
 
 pub(crate) mod action_error;
@@ -10,6 +11,7 @@ pub mod admin;
 mod background;
 pub(crate) mod injector;
 pub mod manual;
+mod returns;
 pub(super) mod roles;
 pub mod schedule;
 mod stalls;
@@ -27,7 +29,7 @@ use ordeal_cluster::Cluster;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::{FaultKind, has_episodes};
 use ordeal_results::artifacts::fault_log::FaultLog;
-use ordeal_workload::Clients;
+use ordeal_workload::{Clients, Observers};
 
 use self::active::ActiveFaults;
 use self::admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
@@ -67,7 +69,7 @@ impl Run<'_> {
                 let ended = if has_episodes(&self.spec.entries) || self.spec.options.upgrade_from.is_some() {
                     vec![Some(episodes::run(self, cluster, clients, start).map(|()| None))]
                 } else {
-                    self.all_faults(cluster, start)
+                    self.all_faults(cluster, clients.observers(), start)
                 };
                 over.set();
                 ended
@@ -106,7 +108,7 @@ impl Run<'_> {
     }
 
     /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
-    fn all_faults(&self, target: &Cluster, start: Instant) -> Vec<Option<ThreadResult>> {
+    fn all_faults(&self, target: &Cluster, clients: &Observers, start: Instant) -> Vec<Option<ThreadResult>> {
         let (active_faults, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
         let changes = Changes {
             plan: &self.session.plan,
@@ -128,17 +130,23 @@ impl Run<'_> {
             }
             outcome => outcome,
         };
+        let over = Latch::new();
         std::thread::scope(|scope| {
+            scope.spawn(|| self.check_returns(target, clients, &active_faults, &over));
             let kinds = FaultKind::families().filter(|kind| kind.is_change());
             let mut threads: Vec<_> = kinds.map(|kind| scope.spawn(move || ended(change(kind)))).collect();
             threads.push(scope.spawn(|| {
                 let log = FaultLog { events: &self.session.events, now_ns: &now_ns };
                 let entries = self.spec.entries.clone();
+                let await_gaps = || self.await_gaps(target, clients);
                 let schedule = TimedFaults::new(self.spec.settings(), entries, target, log, &active_faults)
-                    .without(self.spec.excluded);
+                    .without(self.spec.excluded)
+                    .awaiting(&await_gaps);
                 ended(schedule.run(start, self.session.stop).map(|()| None))
             }));
-            threads.into_iter().map(|thread| thread.join().ok()).collect()
+            let results = threads.into_iter().map(|thread| thread.join().ok()).collect();
+            over.set();
+            results
         })
     }
 

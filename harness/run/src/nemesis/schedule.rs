@@ -32,6 +32,8 @@ pub(crate) struct TimedFaults<'a> {
     injector: Injector<'a>,
     /// The triggers of faults whose start time has passed.
     watches: BTreeMap<usize, Watch>,
+    /// Blocks while a healed cluster is not ready for its next fault.
+    await_cluster: &'a dyn Fn(),
 }
 
 /// A step that is due. They are ordered by time.
@@ -58,7 +60,15 @@ impl<'a> TimedFaults<'a> {
         active_faults: &'a ActiveFaults,
     ) -> Self {
         let injector = Injector::new(settings.spare(), target, log);
-        TimedFaults { settings, entries, target, active_faults, injector, watches: BTreeMap::new() }
+        TimedFaults {
+            settings,
+            entries,
+            target,
+            active_faults,
+            injector,
+            watches: BTreeMap::new(),
+            await_cluster: &|| {},
+        }
     }
 
     /// Keeps a fault from taking the form of one of these kinds.
@@ -67,17 +77,29 @@ impl<'a> TimedFaults<'a> {
         self
     }
 
+    /// Calls `await_cluster` before each fault that begins alone. The rest of the schedule moves by the time that it takes.
+    pub(super) fn awaiting(self, await_cluster: &'a dyn Fn()) -> Self {
+        TimedFaults { await_cluster, ..self }
+    }
+
     /// Injects and undoes all faults, with times relative to `start`. Once `stop` is set, injects no more and
     /// undoes the active ones immediately.
     ///
     /// # Errors
     /// At the first fault that could not be verified. Active faults are then left to [`heal`].
-    pub fn run(mut self, start: Instant, stop: &Latch) -> Result<(), ScheduleError> {
+    pub fn run(mut self, mut start: Instant, stop: &Latch) -> Result<(), ScheduleError> {
         let time = Duration::from_millis(self.settings.time_ms);
         let mut agenda = beginnings(&self.entries);
         let mut began_ms = 0;
         while let Some(Due { at_ms, step, number }) = agenda.pop_first() {
-            let is_stopped = stop.wait_until(start + Duration::from_millis(at_ms));
+            stop.wait_until(start + Duration::from_millis(at_ms));
+            // A node that a trigger holds cannot wait.
+            if step == Step::Begin && self.injector.active().is_empty() && self.watches.is_empty() {
+                let since = Instant::now();
+                (self.await_cluster)();
+                start += since.elapsed();
+            }
+            let is_stopped = stop.is_set();
             let entry = self.entries[number].clone();
             let fault = entry.fault().expect("only faults are on the agenda");
             match step {

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use ordeal_base::node_id::NodeId;
-use ordeal_base::threads::Lock;
 use ordeal_system::NodeRole;
 use ordeal_workload::Sample;
 
@@ -77,7 +76,7 @@ impl Check<'_> {
         for &node in nodes {
             match service.sample(node) {
                 Sample::Reliable => _ = self.state.baseline.add(Ability::Serves, node),
-                Sample::TooSmall => self.run.coverage.locked().unchecked_nodes.push(node.to_string()),
+                Sample::TooSmall => self.state.unchecked_nodes.push(node),
                 Sample::Doubtful | Sample::Unreliable | Sample::NoClient => {}
             }
         }

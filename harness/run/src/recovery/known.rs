@@ -4,7 +4,7 @@
 //! shorter wait proves nothing, so the run ends as undecided. Its history is still checked. The same goes for a run in
 //! which the cluster has already failed, since that failure is the likely cause.
 //!
-//! After a violation, the result of the run is settled. The shorter wait then only gives a warning.
+//! After a violation, the result of the run is settled. The shorter wait then leaves the recovery not evaluated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
+use ordeal_output::checks;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_results::artifacts::{Warning, WarningKind};
@@ -49,7 +50,7 @@ impl Check<'_> {
         };
         self.run.coverage.locked().known_failure = Some(signature);
         let text = "the wait for recovery was cut short, because the night has already seen this failure";
-        session.report(Problem::new(ProblemKind::Undecided, text));
+        session.report_missed(checks::Check::Recovery, text);
         self.abandon(missing);
         true
     }
@@ -73,6 +74,7 @@ impl Check<'_> {
             format!("{obstacle} after {} s; the violation cut the wait for recovery short", waited.as_secs());
         let session = &self.run.session;
         let since_ns = nanos(self.since.duration_since(session.origin));
+        session.checks().miss(checks::Check::Recovery, &message);
         session.warn(Warning::new(
             WarningKind::RecoveryCutShort,
             missing.keys().copied().collect(),

@@ -19,7 +19,8 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
 use ordeal_cluster::Cluster;
-use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_output::checks;
+use ordeal_output::problem::Problem;
 use ordeal_output::progress::explain;
 use ordeal_results::artifacts::Event;
 use ordeal_workload::Observers;
@@ -55,6 +56,8 @@ pub(super) struct Recovery {
     is_down: bool,
     /// Whether a wait was ended because of a violation. The cluster may merely have been slow.
     was_cut_short: bool,
+    /// The nodes that got too few operations before the first fault for a check that they serve clients again.
+    unchecked_nodes: Vec<NodeId>,
 }
 
 /// One use of the check.
@@ -78,6 +81,10 @@ impl Recovery {
 
     pub(super) fn was_cut_short(&self) -> bool {
         self.was_cut_short
+    }
+
+    pub(super) fn unchecked_nodes(&self) -> &[NodeId] {
+        &self.unchecked_nodes
     }
 }
 
@@ -120,6 +127,12 @@ impl Run<'_> {
             && let Err(error) = cluster.supervisor().restart_failed(is_healed)
         {
             session.report(Problem::of(cause_of(&error), explain(&error)));
+        }
+        // An exit that the system file allows is no crash, but a node that does nothing else has not recovered.
+        if let Some(node) = cluster.supervisor().lost().first().filter(|_| !session.has_problems())
+            && cluster.supervisor().keeps_exiting(*node)
+        {
+            session.report_unavailable(format!("{node} did not recover: it exits after each start"));
         }
         cluster.supervisor().has_quorum()
     }
@@ -185,7 +198,7 @@ impl Check<'_> {
             }
             if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
                 let description = "the cluster was still recovering when the wait for it ended";
-                self.run.session.report(Problem::new(ProblemKind::Undecided, description));
+                self.run.session.report_missed(checks::Check::Recovery, description);
                 return self.survey.takes_writes;
             }
             self.set_timeout(began.elapsed() >= 2 * LONG_WAIT);
@@ -324,7 +337,7 @@ impl Check<'_> {
             match was_crowded_out {
                 true => {
                     let text = format!("the machine was too busy to tell why {reason}");
-                    session.report(Problem::new(ProblemKind::Undecided, text));
+                    session.report_missed(checks::Check::Recovery, text);
                 }
                 false => session.report_unavailable(&reason),
             }

@@ -27,6 +27,8 @@ const MARKER_KEY: &str = "probe-1000000";
 const VALUE: &str = "probe";
 /// The marker is written again at this interval, because a system may lose it.
 const MARKER_INTERVAL: Duration = Duration::from_secs(1);
+/// A node that exits more often than this in one check is in a loop, however slow, and its starts are no progress.
+const EXITS_MAX: u32 = 1;
 
 /// The clients of the probes.
 #[derive(Default)]
@@ -48,6 +50,7 @@ pub(super) struct Survey {
     pub(super) progress: Instant,
     /// The process of each node that runs.
     pub(super) pids: BTreeMap<NodeId, i32>,
+    exits: BTreeMap<NodeId, u32>,
     /// By node and group.
     applied: BTreeMap<(NodeId, u32), u64>,
     /// The index that each group had reached after the writes.
@@ -118,6 +121,7 @@ impl Probes {
             shown,
             progress: Instant::now(),
             pids,
+            exits: BTreeMap::new(),
             applied,
             targets,
             keys_written: 0,
@@ -186,7 +190,7 @@ impl Probes {
 impl Survey {
     pub(super) fn show(&mut self, ability: Ability, node: NodeId) {
         if self.shown.add(ability, node) {
-            self.progress = Instant::now();
+            self.note_progress(node);
         }
     }
 
@@ -198,11 +202,19 @@ impl Survey {
         })
     }
 
+    fn note_progress(&mut self, node: NodeId) {
+        if self.exits.get(&node).is_none_or(|exits| *exits <= EXITS_MAX) {
+            self.progress = Instant::now();
+        }
+    }
+
     /// A new process has shown nothing yet.
     fn note_process(&mut self, node: NodeId, state: &NodeState) {
         let pid = if let NodeState::Up { pid } = state { Some(*pid) } else { None };
-        if self.pids.remove(&node) != pid {
+        let old_pid = self.pids.remove(&node);
+        if old_pid != pid {
             self.shown.retain(|_, other| other != node);
+            *self.exits.entry(node).or_default() += u32::from(old_pid.is_some());
         }
         if let Some(pid) = pid {
             self.pids.insert(node, pid);
@@ -218,7 +230,7 @@ impl Survey {
             }
             self.applied.extend(positions.into_iter().map(|(group, index)| ((*node, group), index)));
             if before.is_some() && self.lag(*node).map(|it| (it.0, it.1)) > before.map(|it| (it.0, it.1)) {
-                self.progress = Instant::now();
+                self.note_progress(*node);
             }
         }
         for group in BTreeSet::from_iter(self.applied.keys().map(|(_, group)| *group)) {

@@ -18,7 +18,9 @@ use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
 use ordeal_history::display::printable;
 use ordeal_history::{Counts, Guarantees, Verdict};
-use ordeal_output::exit::{Cause, code_of};
+use ordeal_output::checks::{Check, CheckResult, Checks};
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_output::progress::{explain, say};
 use ordeal_plan::{KindSet, Options};
 use ordeal_report::diagnosis;
@@ -29,6 +31,7 @@ use ordeal_results::artifacts::{
     AnomalyRecord, Availability, Diagnosis, Event, RunDir, RunState, RunVerdict, Store, StoreError,
     named_diagnosis,
 };
+use ordeal_results::verdict::checks::of_requirements;
 use ordeal_results::verdict::diagnosis::diagnose;
 use ordeal_results::verdict::kind_counts::counts_of_report;
 use ordeal_results::verdict::requests::requests as requests_of;
@@ -124,6 +127,7 @@ struct Checked {
     file: String,
     verdict: RunVerdict,
     exit: u8,
+    checks: Vec<CheckResult>,
     sentence: String,
     counts: Counts,
     keys: usize,
@@ -216,7 +220,7 @@ fn print_result(
         Ok(checked) => {
             warn(&checked.warnings);
             total.add_verdict(checked.verdict);
-            total.add_causes(checked.causes());
+            total.add_causes(Vec::from_iter(Cause::of_code(checked.exit)));
             return match (args.json, is_alone) {
                 (true, _) => print_json(&checked, 0),
                 (false, true) => print(&checked.text(args.verbose), 0),
@@ -320,12 +324,14 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
             }
         }
     };
+    let mut checks = Checks::default();
     if let Some(stored) = stored {
         let faults = requests.of_run(&stored.events);
         let required = check_requirements(&stored.requirements, &faults, &stored.logged);
         checked.fault_kinds = stored.logged;
+        let commands = run.and_then(RunDir::read_coverage).and_then(|coverage| coverage.commands);
+        of_requirements(&mut checks, &required, commands.as_ref());
         (checked.late, checked.availability) = (required.broken, Some(Availability::of(faults)));
-        checked.warnings.extend(required.untested);
     }
     // A violated invariant of the nodes does not show in the history.
     if let Some(Ok(RunState::Judged(result))) = run.map(RunDir::state)
@@ -342,8 +348,7 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
     let anomalies = checked.anomalies.iter().flat_map(|anomaly| &anomaly.operations);
     let cited = checked.counterexample.iter().chain(anomalies).copied().chain(transactions.map(|txn| txn.id));
     checked.origins = CitedOrigins::of(subject, &loaded_caveats, cited);
-    checked.exit = code_of(&checked.causes());
-    Ok(checked)
+    Ok(checked.concluded(checks))
 }
 
 impl Checked {
@@ -354,7 +359,8 @@ impl Checked {
             version: 1,
             file: subject.name.clone(),
             verdict,
-            exit: 0,
+            exit: Cause::Undecided.code(),
+            checks: Vec::new(),
             sentence: if verdict == RunVerdict::NotJudged {
                 "unknown: the history has no completed operations".to_owned()
             } else {
@@ -405,7 +411,7 @@ impl Checked {
             None => (RunVerdict::Unknown, format!("unknown: {reason}")),
         };
         let check_ms = millis(started.elapsed());
-        Checked { exit: code_of(&checked.causes()), keys: 0, check_ms, ..checked }
+        Checked { keys: 0, check_ms, ..checked }.concluded(Checks::default())
     }
 
     fn from_key_results(
@@ -430,15 +436,24 @@ impl Checked {
         (Checked { anomalies, diagnosis, failing, promises: Some(promises), warnings, ..checked }, requests)
     }
 
-    /// Returns the reasons for a non-zero exit code.
-    fn causes(&self) -> Vec<Cause> {
-        let cause = match self.verdict {
-            RunVerdict::Valid => None,
-            RunVerdict::NotLinearizable | RunVerdict::Unsafe => Some(Cause::NotLinearizable),
-            RunVerdict::Unknown | RunVerdict::NotJudged => Some(Cause::Undecided),
-        };
-        let is_late = !self.late.is_empty();
-        cause.into_iter().chain(is_late.then_some(Cause::Availability)).collect()
+    /// Adds the check of the history to `checks`, and sets the exit code.
+    fn concluded(mut self, mut checks: Checks) -> Checked {
+        let reason = self.sentence.split_once(": ").map_or(self.sentence.as_str(), |(_, rest)| rest);
+        let mut problems = Vec::new();
+        match self.verdict {
+            RunVerdict::Valid => checks.hold(Check::History, reason),
+            RunVerdict::Unknown | RunVerdict::NotJudged => checks.miss(Check::History, reason),
+            RunVerdict::NotLinearizable => problems.push(Problem::new(ProblemKind::Anomaly, reason)),
+            RunVerdict::Unsafe => problems.push(Problem::new(ProblemKind::Invariant, reason)),
+        }
+        problems.extend(self.late.iter().map(|late| Problem::new(ProblemKind::Availability, late)));
+        let conclusion = checks.conclude(problems);
+        if self.verdict == RunVerdict::Valid && conclusion.exit == Cause::Undecided.code() {
+            self.verdict = RunVerdict::Unknown;
+            self.sentence = format!("unknown: {}", conclusion.problems[0].text);
+            self.isolation = None;
+        }
+        Checked { exit: conclusion.exit, checks: conclusion.checks, ..self }
     }
 
     /// The verdict and its sentence.

@@ -16,7 +16,7 @@ use crate::run::hint;
 const NOT_RUN_HINT: &str = "try a longer --budget, more --jobs, or fewer names in --profile";
 /// Stands for all profiles together.
 const WHOLE_NIGHT: &str = "*";
-/// The weaknesses of a run that other runs make up for.
+/// The weaknesses of a run that other runs make up for. Stored nights have three kinds that are now `missing-faults`.
 const MADE_UP_FOR: [&str; 6] = [
     "missing-faults",
     "missing-episodes",

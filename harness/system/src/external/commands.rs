@@ -61,6 +61,11 @@ pub struct TestCommand {
 pub(crate) type Templates = BTreeMap<String, Vec<TestCommand>>;
 
 impl Kind {
+    /// Returns whether such a command checks the system, rather than drives it.
+    pub fn is_check(self) -> bool {
+        matches!(self, Kind::Anytime | Kind::Finally | Kind::Eventually)
+    }
+
     pub fn of(name: &str) -> Option<Kind> {
         COMMAND_PREFIXES.into_iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, kind)| kind)
     }

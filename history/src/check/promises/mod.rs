@@ -198,23 +198,19 @@ impl<'a> Checker<'a> {
     /// Returns the result. A violation takes precedence over `unknown_reason`.
     fn conclude(self) -> Analysis {
         let counts = counts(self.history);
-        let without_violations = match self.unknown_reason {
+        let unread = self.unread_keys.first().map(|first| {
+            let count = counted(self.unread_keys.len(), "key");
+            let first = printable(first);
+            format!("no final read of {count}, such as {first}, so a lost write would not show; read every key at the end")
+        });
+        let without_violations = match self.unknown_reason.or(unread) {
             Some(reason) => Err(reason),
             None => Ok(describe_valid(self.promise, counts.operations, self.keys.len())),
         };
 
-        let mut warnings = Vec::new();
-        if let Some(first) = self.unread_keys.first() {
-            let count = counted(self.unread_keys.len(), "key");
-            let first = printable(first);
-            warnings.push(format!(
-                "no final read of {count}, such as {first}, so lost writes may go unnoticed there"
-            ));
-        }
         Analysis {
             counts,
             keys: self.keys.len(),
-            warnings,
             elapsed_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             ..self.findings.conclude(without_violations)
         }

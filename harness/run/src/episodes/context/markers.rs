@@ -33,12 +33,7 @@ impl Context<'_> {
         if let Some(&node) =
             self.divergent_nodes(&self.cluster.supervisor().expected_nodes(), CONVERGENCE_TIME).first()
         {
-            let session = &self.run.session;
-            let name = session.names.label(node);
-            session
-                .screen
-                .say(&format!("{name} has recovered with other data than its peers, so the faults end here"));
-            session.stop.set();
+            self.run.end_faults_for_divergence(node);
         }
     }
 

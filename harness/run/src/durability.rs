@@ -1,0 +1,107 @@
+//! Decides whether the power losses of a run could have cost data.
+//!
+//! A power loss reaches only the simulated disks. A system that keeps its data elsewhere survives each one, whether it
+//! syncs or not, so its valid history is no evidence. A system whose disks sync in step with its writes has its data there.
+//! Any other is suspect, although it may rightly rely on its replicas, and the check then looks for proof.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use ordeal_base::text::printable;
+use ordeal_cluster::Cluster;
+use ordeal_history::display::counted;
+use ordeal_output::checks::Check;
+
+use super::Run;
+
+/// The most writes that share one sync, on average, in a system whose disks sync in step with them.
+const WRITES_PER_SYNC_MAX: u64 = 10;
+/// The mode of a link in `/proc/PID/fd` has this bit if the file is open for writing.
+const OWNER_WRITE: u32 = 0o200;
+const REMEDY: &str = "keep all data in {{ dir }} or a volume, or leave `power` out of the faults";
+
+/// The state before the first write of the clients.
+pub(super) struct Baseline {
+    began: SystemTime,
+    syncs: u64,
+}
+
+impl Baseline {
+    pub(super) fn take(cluster: &Cluster) -> Baseline {
+        Baseline { began: SystemTime::now(), syncs: syncs(cluster) }
+    }
+}
+
+impl Run<'_> {
+    /// Evaluates the check after the final reads, while the nodes still run. `writes` were acknowledged.
+    pub(super) fn check_durability(&self, cluster: &Cluster, baseline: &Baseline, writes: u64) {
+        let losses = cluster.disks().power_losses();
+        if losses.count == 0 {
+            return;
+        }
+        let syncs = syncs(cluster).saturating_sub(baseline.syncs);
+        let acknowledged = format!("{writes} acknowledged writes");
+        if syncs * WRITES_PER_SYNC_MAX < writes {
+            let bytes_min = writes / cluster.nodes().len() as u64;
+            let proof = match file_outside(cluster, self.session.dir.path(), baseline.began, bytes_min) {
+                Some(path) => Some(format!("a node writes to {}", printable(&path.to_string_lossy()))),
+                None if syncs > 0 => None,
+                None if losses.has_hit_all_nodes => Some(format!("{acknowledged} survived without any sync")),
+                None if !losses.has_met_changes => Some(format!("{acknowledged} left it unchanged")),
+                None => None,
+            };
+            if let Some(proof) = proof {
+                let reason = format!("the data lies outside the simulated disk: {proof}; {REMEDY}");
+                self.session.checks().miss(Check::Durability, reason);
+            }
+        }
+        let faults = counted(losses.count, "power fault");
+        let evidence = format!("{acknowledged} with {syncs} syncs were checked after {faults}");
+        self.session.checks().hold(Check::Durability, evidence);
+    }
+}
+
+fn syncs(cluster: &Cluster) -> u64 {
+    cluster.disks().all().map(|disk| disk.syncs()).sum()
+}
+
+/// Returns a file that a node is writing beyond the reach of a power loss, and that is large enough to hold its data.
+fn file_outside(cluster: &Cluster, run_dir: &Path, since: SystemTime, bytes_min: u64) -> Option<PathBuf> {
+    let run_dir = fs::canonicalize(run_dir).ok()?;
+    let mut nodes = cluster.all_nodes();
+    nodes.retain(|&node| cluster.disks().syncs(node).is_some());
+    for pid in nodes.into_iter().flat_map(|node| cluster.processes().own_pids(node)) {
+        for link in written_files(pid).unwrap_or_default() {
+            let (Ok(path), Ok(file)) = (fs::read_link(&link), fs::metadata(&link)) else { continue };
+            let has_changed = file.modified().is_ok_and(|modified| modified > since);
+            if file.is_file() && has_changed && file.len() >= bytes_min && !path.starts_with(&run_dir) {
+                return Some(path);
+            }
+        }
+    }
+    None
+}
+
+/// Returns the links to the files that a process has open for writing. It leaves out those that have no name, and those
+/// on FUSE, which the harness serves and so must not touch.
+fn written_files(pid: i32) -> std::io::Result<Vec<PathBuf>> {
+    let process = PathBuf::from(format!("/proc/{pid}"));
+    let mounts = fs::read_to_string(process.join("mountinfo"))?;
+    let others = mounts.lines().filter(|line| !line.contains(" - fuse"));
+    let other_ids: BTreeSet<&str> = others.filter_map(|line| line.split(' ').next()).collect();
+    let mut links = Vec::new();
+    for entry in fs::read_dir(process.join("fd"))?.flatten() {
+        let info = fs::read_to_string(process.join("fdinfo").join(entry.file_name())).unwrap_or_default();
+        let mount_id = info.lines().find_map(|line| line.strip_prefix("mnt_id:")).unwrap_or_default();
+        let is_written = entry.metadata().is_ok_and(|link| link.permissions().mode() & OWNER_WRITE != 0);
+        let has_name =
+            fs::read_link(entry.path()).is_ok_and(|path| !path.to_string_lossy().ends_with(" (deleted)"));
+        if is_written && has_name && other_ids.contains(mount_id.trim()) {
+            links.push(entry.path());
+        }
+    }
+    Ok(links)
+}
