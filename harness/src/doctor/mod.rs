@@ -297,9 +297,11 @@ fn network(trial: Trial) -> Vec<Check> {
     };
     checks.push(match trial.impairment_obstacle {
         None if !is_complete => missing("an earlier step failed"),
-        None => {
-            check(PACKETS_CHECK, State::Missing, Ok("NFQUEUE has an effect: `--faults packets`".to_owned()))
-        }
+        None => check(
+            PACKETS_CHECK,
+            State::Missing,
+            Ok("probes were delayed and corrupted: `--faults packets`".to_owned()),
+        ),
         Some(why) => missing(&why).with_remedies(&remedies::for_modules("nfnetlink_queue xt_NFQUEUE")),
     });
     checks

@@ -137,10 +137,10 @@ fn cut_and_heal() -> anyhow::Result<KernelLab> {
     Ok(lab)
 }
 
-/// Checks that packets can be delayed through NFQUEUE.
+/// Checks both means of packet faults: a delay needs NFQUEUE, and a corruption also needs a raw socket.
 fn try_impairment(lab: &KernelLab) -> anyhow::Result<()> {
     let links = [Link { from: NodeId(1), to: NodeId(2) }].into();
-    let impairment = Impairment { delay_us: 5_000, ..Impairment::default() };
+    let impairment = Impairment { delay_us: 5_000, corrupt_per_mille: 300, ..Impairment::default() };
     lab.impair_alike(&links, &impairment, 0)?;
     lab.prove_impairment(&links, &impairment).map(drop)
 }

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-/// The TTL that marks a duplicate sent by the shaper. No operating system uses it as an initial TTL.
+/// The TTL that marks a packet sent by the shaper. No operating system uses it as an initial TTL.
 pub(crate) const COPY_TTL: u8 = 177;
 
 const TTL_AT: usize = 8;
@@ -94,12 +94,12 @@ pub(crate) fn length(packet: &[u8]) -> usize {
     usize::from(declared).max(packet.len())
 }
 
-/// Returns whether the packet is a duplicate sent by the shaper.
+/// Returns whether the packet was sent by the shaper.
 pub(crate) fn is_copy(packet: &[u8]) -> bool {
     packet.get(TTL_AT) == Some(&COPY_TTL)
 }
 
-/// Returns a marked duplicate. The kernel recomputes the IP header checksum when it sends it.
+/// Returns a marked copy. The kernel recomputes the IP header checksum when it sends it.
 pub(crate) fn copy(packet: &[u8]) -> Vec<u8> {
     let mut copy = packet.to_vec();
     if let Some(ttl) = copy.get_mut(TTL_AT) {

@@ -119,24 +119,21 @@ impl Queue {
         }
     }
 
-    /// Accepts a packet, replacing its bytes with `changed` if given.
-    pub(crate) fn accept(&mut self, id: u32, changed: Option<&[u8]>) {
-        self.push_verdict(1, id, changed);
+    /// Accepts a packet.
+    pub(crate) fn accept(&mut self, id: u32) {
+        self.push_verdict(1, id);
     }
 
     /// Drops a packet.
     pub(crate) fn discard(&mut self, id: u32) {
-        self.push_verdict(0, id, None);
+        self.push_verdict(0, id);
     }
 
-    fn push_verdict(&mut self, verdict: u32, id: u32, changed: Option<&[u8]>) {
+    fn push_verdict(&mut self, verdict: u32, id: u32) {
         let start = self.verdicts.len();
         begin(&mut self.verdicts, self.number, VERDICT, REQUEST);
         let [verdict, id] = [verdict, id].map(u32::to_be_bytes);
         push(&mut self.verdicts, VERDICT_HEADER, &[verdict, id].concat());
-        if let Some(changed) = changed {
-            push(&mut self.verdicts, PAYLOAD, changed);
-        }
         end(&mut self.verdicts, start);
         if self.verdicts.len() >= BATCH_BYTES_MAX {
             self.flush();

@@ -1,12 +1,12 @@
 //! The thread that receives queued packets, asks the link's [`LinkModel`] for each outcome, and gives the
 //! kernel a verdict when it is due.
 //!
-//! A verdict cannot copy a packet, so duplicates are sent from a raw socket in the sender's namespace and
-//! recognised by their TTL.
+//! A verdict cannot copy a packet, and in a user namespace current kernels do not let it change one. Duplicates and
+//! corrupted packets are therefore sent as new packets from raw sockets, and recognised by their TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -53,7 +53,7 @@ pub(crate) struct Port {
     node: NodeId,
     address: Ipv4Addr,
     queue: Queue,
-    /// A raw socket for sending duplicates.
+    /// A raw socket for sending duplicates and corrupted packets.
     raw: OwnedFd,
 }
 
@@ -67,7 +67,7 @@ struct PendingPacket {
     port: usize,
     id: u32,
     link: Link,
-    /// The corrupted bytes, if a bit was flipped.
+    /// The packet that replaces it, if a bit was flipped.
     changed: Option<Vec<u8>>,
     /// The sender's port index and the bytes of the duplicate, if there is one.
     duplicate: Option<(usize, Vec<u8>)>,
@@ -92,6 +92,12 @@ impl Port {
     /// Opens the sockets in the calling thread's namespace.
     pub(crate) fn open(node: NodeId, address: Ipv4Addr) -> anyhow::Result<Port> {
         Ok(Port { node, address, queue: Queue::open(queue::IMPAIRED)?, raw: raw_socket()? })
+    }
+
+    /// Sends a whole packet from this node's namespace. If the send buffer is full, the packet is dropped.
+    fn send(&self, packet: &[u8], to: Ipv4Addr) {
+        let to = SockaddrIn::from(SocketAddrV4::new(to, 0));
+        let _ = sendto(self.raw.as_raw_fd(), packet, &to, MsgFlags::MSG_DONTWAIT);
     }
 }
 
@@ -230,7 +236,7 @@ impl Worker {
             Some((sender, link, self.models.get_mut(&link)?))
         });
         let Some((sender, link, (model, number))) = model else {
-            return self.ports[port].queue.accept(id, None);
+            return self.ports[port].queue.accept(id);
         };
         *number += 1;
         let number = *number;
@@ -256,7 +262,7 @@ impl Worker {
                 }
                 if flipped.is_some_and(|bit| datagram::flip(&mut bytes, bit)) {
                     outcome = PacketOutcome::Changed;
-                    waiting.changed = Some(bytes.clone());
+                    waiting.changed = Some(datagram::copy(&bytes));
                 }
                 if is_copied {
                     outcome = PacketOutcome::Copied;
@@ -326,11 +332,17 @@ impl Worker {
     }
 
     fn deliver(&mut self, waiting: &PendingPacket) {
-        self.ports[waiting.port].queue.accept(waiting.id, waiting.changed.as_deref());
+        let receiver = &mut self.ports[waiting.port];
+        let address = receiver.address;
+        if let Some(changed) = &waiting.changed {
+            receiver.queue.discard(waiting.id);
+            // The original has crossed the link already, and may be a reassembled datagram that exceeds its MTU.
+            receiver.send(changed, address);
+        } else {
+            receiver.queue.accept(waiting.id);
+        }
         if let Some((sender, duplicate)) = &waiting.duplicate {
-            let to = SockaddrIn::from(std::net::SocketAddrV4::new(self.ports[waiting.port].address, 0));
-            // If the send buffer is full, the duplicate is dropped.
-            let _ = sendto(self.ports[*sender].raw.as_raw_fd(), duplicate, &to, MsgFlags::MSG_DONTWAIT);
+            self.ports[*sender].send(duplicate, address);
         }
     }
 }
