@@ -132,6 +132,18 @@ fn ignored_signals_and_children_that_share_memory_do_not_show_the_tracer() {
     assert!(signals_max < 80, "a wait has outlasted {signals_max} signals");
 }
 
+#[test]
+fn ignored_signals_cut_no_transfer_short() {
+    let Some(project) = compiled("transfers") else { return };
+    // Each thread reports a round of its calls. Two rounds follow the first stall, unless the program has failed.
+    let goal = format!(
+        "grep -q failed nodes/n1/log || {{ {HAS_STALLED} && {{ test -e seen || wc -l <nodes/n1/log >seen; }} && \
+         test $(tail -n +$(cat seen) nodes/n1/log | grep -Ex 'pipe|terminal|random|message' | sort | uniq -d | wc -l) = 4; }}"
+    );
+    let summary = run(&project, "--faults none --stall-at *", 0, &goal, 0);
+    assert!(stall_count(&summary) > 0, "{summary}");
+}
+
 /// Signals for a whole process with several threads are hidden only if those threads get a processor in time.
 #[test]
 #[ignore = "long"]
