@@ -77,10 +77,11 @@ impl Project {
         )
     }
 
-    /// Pushes `archive` to a new registry on loopback. Returns that, and the image's reference.
-    fn push(&self, archive: &str) -> (ChildGuard, String) {
+    /// Pushes `archive` to a new registry on loopback, with a manifest in this format. Returns that, and the image's reference.
+    fn push(&self, archive: &str, format: &str) -> (ChildGuard, String) {
         let address = test_support::reserved_listener().local_addr().unwrap();
-        let storage = "storage: {filesystem: {rootdirectory: registry}}";
+        let storage =
+            "storage: {filesystem: {rootdirectory: registry}}\ncompatibility: {schema1: {enabled: true}}";
         self.write("registry.yml", &format!("version: 0.1\n{storage}\nhttp: {{addr: '{address}'}}\n"));
         let mut command = Command::new("docker-registry");
         command
@@ -91,7 +92,7 @@ impl Project {
         let (registry, reference) = (ChildGuard(command.spawn().unwrap()), format!("{address}/test:1"));
         wait_until("the registry listens", || TcpStream::connect(address).is_ok());
         self.shell(&format!(
-            "skopeo copy --dest-tls-verify=false docker-archive:{archive} docker://{reference}"
+            "skopeo copy --format {format} --dest-tls-verify=false docker-archive:{archive} docker://{reference}"
         ));
         self.shell(&format!("rm {archive}"));
         (registry, reference)
@@ -157,6 +158,39 @@ volumes: {shared: }
     assert!(!text.contains("unpacking"), "{text}");
 }
 
+/// The job succeeds only after the health check has run, in the image's shell.
+#[test]
+#[ignore = "long"]
+fn a_pulled_image_keeps_the_settings_that_only_docker_has() {
+    let Some(project) = Project::needing(&REGISTRY) else { return };
+    project.shell(
+        r#"$EXAMPLES/make_image.py plain.tar; mkdir image; cd image; tar -xf ../plain.tar; config=$(echo ?????????*.json)
+           settings='"Healthcheck": {"Test": ["CMD-SHELL", "touch /state/$NAME"]}, "Shell": ["env", "NAME=up", "sh", "-c"]'
+           sed -i "s|\"User\"|$settings, &|; s|\"os\"|\"history\": [{}, {}], &|" $config
+           sed -i "s|$config|config.json|" manifest.json; mv $config config.json"#,
+    );
+    project.write(
+        "compose.yaml",
+        r"
+services:
+  db: {image: $IMAGE, command: sleep 600, volumes: ['state:/state']}
+  job:
+    image: $IMAGE
+    command: test -e /state/up
+    volumes: ['state:/state']
+    depends_on: {db: {condition: service_healthy}}
+    x-ordeal: {once: true}
+volumes: {state: }
+",
+    );
+    for format in ["v2s2", "v2s1"] {
+        project.shell("cd image; tar -cf ../app.tar *");
+        let (_registry, image) = project.push("app.tar", format);
+        let line = format!("system check --compose compose.yaml --set IMAGE={image}");
+        project.run(User::Ordinary, &line).exits(0).stderr_has("with skopeo");
+    }
+}
+
 #[test]
 #[ignore = "long"]
 fn slow_etcd_containers_pass_and_fail_without_syncs() {
@@ -164,7 +198,7 @@ fn slow_etcd_containers_pass_and_fail_without_syncs() {
     let Some(project) = Project::needing(&[&needs[..], &REGISTRY].concat()) else { return };
     project.shell("cp $EXAMPLES/etcd/compose.yaml .");
     project.shell("$EXAMPLES/make_image.py etcd.tar --file $ORDEAL_CONTROL_ETCD:/usr/local/bin/etcd");
-    let (_registry, image) = project.push("etcd.tar");
+    let (_registry, image) = project.push("etcd.tar", "v2s2");
     let run = |user, flags: &str| {
         project.run(user, &format!("run --compose compose.yaml --set IMAGE={image} --json --seed 1 {flags}"))
     };
@@ -241,7 +275,7 @@ fn slow_postgres_drops_its_privileges_with_gosu() {
          --file entrypoint.sh:/entrypoint.sh --entrypoint /entrypoint.sh --env PGDATA=/var/lib/postgresql/data \
          --volume /var/lib/postgresql",
     );
-    let (_registry, image) = project.push("postgres.tar");
+    let (_registry, image) = project.push("postgres.tar", "oci");
     let target = format!("--compose compose.yaml --set IMAGE={image}");
     project.run(User::Ordinary, &format!("system check {target}")).exits(0);
     let line = format!("run {target} --nemesis power-after-ack,crash-leader --time auto --seed 1 --json");

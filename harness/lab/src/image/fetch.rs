@@ -1,13 +1,14 @@
 //! Gets an image by its reference, from a local Docker or Podman or else from its registry.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{fmt, io};
+use std::{fmt, fs, io};
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, ensure};
 
 use super::LOCAL_PREFIX;
-use super::source::Location;
+use super::oci::Versioned;
+use super::source::{Location, MANIFEST};
 
 /// A program that has an image.
 #[derive(Debug, Clone, Copy)]
@@ -51,17 +52,13 @@ pub(super) fn find(reference: &str) -> anyhow::Result<(Provider, String)> {
 impl Provider {
     /// Writes an image into the empty directory `dir`.
     pub(super) fn save(self, reference: &str, dir: &Path) -> anyhow::Result<Location> {
-        let path = dir.join("image");
-        let text = path.to_string_lossy();
-        match self {
-            Provider::Engine(engine) => output(engine, &["save", "--output", &text, local_name(reference)])?,
-            Provider::Skopeo => {
-                let flag = if is_on_loopback(reference) { "--src-tls-verify=false" } else { "" };
-                output(
-                    "skopeo",
-                    &["copy", "--remove-signatures", flag, &registry_name(reference), &format!("oci:{text}")],
-                )?
+        let path = match self {
+            Provider::Engine(engine) => {
+                let path = dir.join("image");
+                output(engine, &["save", "--output", &path.to_string_lossy(), local_name(reference)])?;
+                path
             }
+            Provider::Skopeo => pull(reference, dir)?,
         };
         Ok(Location { path, name: None })
     }
@@ -74,6 +71,24 @@ impl fmt::Display for Provider {
             Provider::Skopeo => "skopeo",
         })
     }
+}
+
+/// Copies an image as its registry has it, and returns its subdirectory of `dir`. A conversion to an OCI layout would drop
+/// Docker's own settings, such as the health check.
+fn pull(reference: &str, dir: &Path) -> anyhow::Result<PathBuf> {
+    let transport = |path: &Path| format!("dir:{}", path.display());
+    let pulled = dir.join("pulled");
+    let flag = if is_on_loopback(reference) { "--src-tls-verify=false" } else { "" };
+    output("skopeo", &["copy", "--remove-signatures", flag, &registry_name(reference), &transport(&pulled)])?;
+    let manifest: Versioned =
+        serde_json::from_slice(&fs::read(pulled.join(MANIFEST))?).context("its manifest")?;
+    if manifest.schema_version > 1 {
+        return Ok(pulled);
+    }
+    // Docker's first format has no file for the configuration. Its second one keeps every setting.
+    let converted = dir.join("converted");
+    output("skopeo", &["copy", "--format=v2s2", &transport(&pulled), &transport(&converted)])?;
+    Ok(converted)
 }
 
 fn local_name(reference: &str) -> &str {

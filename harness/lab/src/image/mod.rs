@@ -31,6 +31,8 @@ pub const LOCAL_PREFIX: &str = "docker-daemon:";
 /// The most that the layers of one image may unpack to.
 const IMAGE_BYTES_MAX: u64 = 32 << 30;
 const LAYERS_MAX: usize = 256;
+/// The directory of the cache that gives the id for each reference, manifest and archive.
+const IDS: &str = "ids";
 
 /// An image in the cache.
 #[derive(Debug)]
@@ -70,7 +72,7 @@ impl Cache {
     }
 
     fn at(dir: PathBuf) -> anyhow::Result<Cache> {
-        for name in ["layers", "images", "references"] {
+        for name in ["layers", "images", IDS] {
             let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir.join(name));
             created.with_context(|| {
                 format!("create {}\nhint: set XDG_CACHE_HOME to a writable directory", dir.display())
@@ -129,7 +131,7 @@ impl Cache {
                 return Ok(image);
             }
         };
-        // A registry's configuration may be converted on the way, which gives it another digest.
+        // A registry gives the digest of a manifest, which is not the image's id.
         let image = self.recall(&id).map_or_else(
             || {
                 say(&format!("fetching {reference} with {provider}"));
@@ -230,7 +232,7 @@ impl Cache {
     }
 
     fn key_path(&self, key: &str) -> PathBuf {
-        self.0.join("references").join(&digest(key.as_bytes())["sha256:".len()..])
+        self.0.join(IDS).join(&digest(key.as_bytes())["sha256:".len()..])
     }
 }
 

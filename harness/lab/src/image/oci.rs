@@ -17,6 +17,13 @@ pub(super) struct Manifest {
     pub(super) layers: Vec<Descriptor>,
 }
 
+/// A manifest of any format.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Versioned {
+    pub(super) schema_version: u32,
+}
+
 /// A reference to a blob.
 #[derive(Deserialize)]
 pub(super) struct Descriptor {

@@ -1,4 +1,5 @@
-//! Reads the configuration and the layers of an image from an OCI layout or from an archive of `docker save`.
+//! Reads the configuration and the layers of an image from an OCI layout, an archive of `docker save`, or a directory of
+//! skopeo's `dir:` transport.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,6 +13,12 @@ use super::layer::{Budgeted, decompress};
 use super::oci::{Descriptor, Index, Manifest, Platform, architecture};
 use super::{IMAGE_BYTES_MAX, digest, hex_of};
 
+/// The list of images in an archive, or the manifest in a directory of skopeo.
+pub(super) const MANIFEST: &str = "manifest.json";
+/// The file that marks a directory of skopeo, in which each blob is named by its digest.
+const SKOPEO_MARK: &str = "version";
+/// The directory of the blobs in an OCI layout.
+const BLOBS: &str = "blobs/sha256";
 /// The annotation that names an image in an index.
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
 const JSON_BYTES_MAX: u64 = 8 << 20;
@@ -85,8 +92,12 @@ impl Contents {
     /// A compressed archive is unpacked into a temporary file in `scratch`.
     pub(super) fn open(location: &Location, scratch: &Path) -> anyhow::Result<Contents> {
         let files = Files::open(&location.path, scratch)?;
-        if files.member("manifest.json").is_ok() {
-            let images = serde_json::from_slice(&files.read("manifest.json")?).context("manifest.json")?;
+        if files.member(MANIFEST).is_ok() {
+            let manifest = files.read(MANIFEST)?;
+            if files.member(SKOPEO_MARK).is_ok() {
+                return Contents::of_manifest(files, &manifest, ".");
+            }
+            let images = serde_json::from_slice(&manifest).context(MANIFEST)?;
             let image =
                 location.select(images, |it: &SavedImage| it.repo_tags.clone().unwrap_or_default())?;
             let config = files.read(&image.config)?;
@@ -104,21 +115,28 @@ impl Contents {
         let listed = serde_json::from_slice::<Index>(&index).context("index.json")?.manifests;
         let names =
             |it: &Descriptor| Vec::from_iter(it.annotations.iter().flat_map(|it| it.get(REF_NAME)).cloned());
-        let mut bytes = files.blob(&location.select(for_this_machine(listed), names)?)?;
+        let mut bytes = files.blob(BLOBS, &location.select(for_this_machine(listed), names)?)?;
         for _ in 0..DEPTH_MAX {
             let Ok(index) = serde_json::from_slice::<Index>(&bytes) else { break };
             let first = for_this_machine(index.manifests).into_iter().next();
-            bytes = files
-                .blob(&first.with_context(|| format!("it has no image for linux/{}", architecture()))?)?;
+            bytes = files.blob(
+                BLOBS,
+                &first.with_context(|| format!("it has no image for linux/{}", architecture()))?,
+            )?;
         }
-        let manifest: Manifest = serde_json::from_slice(&bytes).context("its manifest")?;
-        let layers = manifest.layers.iter().map(blob_name).collect::<anyhow::Result<_>>()?;
-        Ok(Contents { config: files.blob(&manifest.config)?, files, layers })
+        Contents::of_manifest(files, &bytes, BLOBS)
     }
 
     /// Returns a layer as it is stored, and its size. One layer can be read at a time.
     pub(super) fn layer(&self, index: usize) -> anyhow::Result<(impl Read, u64)> {
         self.files.member(&self.layers[index])
+    }
+
+    fn of_manifest(files: Files, manifest: &[u8], blob_dir: &str) -> anyhow::Result<Contents> {
+        let manifest: Manifest = serde_json::from_slice(manifest).context("its manifest")?;
+        let layers =
+            manifest.layers.iter().map(|layer| blob_name(blob_dir, layer)).collect::<anyhow::Result<_>>()?;
+        Ok(Contents { config: files.blob(blob_dir, &manifest.config)?, files, layers })
     }
 }
 
@@ -173,8 +191,8 @@ impl Files {
         Ok(bytes)
     }
 
-    fn blob(&self, descriptor: &Descriptor) -> anyhow::Result<Vec<u8>> {
-        let (bytes, expected) = (self.read(&blob_name(descriptor)?)?, &descriptor.digest);
+    fn blob(&self, dir: &str, descriptor: &Descriptor) -> anyhow::Result<Vec<u8>> {
+        let (bytes, expected) = (self.read(&blob_name(dir, descriptor)?)?, &descriptor.digest);
         ensure!(digest(&bytes) == *expected, "the blob {expected} does not match its digest");
         Ok(bytes)
     }
@@ -206,8 +224,8 @@ fn for_this_machine(mut manifests: Vec<Descriptor>) -> Vec<Descriptor> {
     manifests
 }
 
-fn blob_name(descriptor: &Descriptor) -> anyhow::Result<String> {
-    Ok(format!("blobs/sha256/{}", hex_of(&descriptor.digest)?))
+fn blob_name(dir: &str, descriptor: &Descriptor) -> anyhow::Result<String> {
+    Ok(format!("{dir}/{}", hex_of(&descriptor.digest)?))
 }
 
 /// Resolves `.` and `..`, unless that leaves the top directory.
