@@ -71,6 +71,7 @@ mod serve;
 mod services;
 mod shards;
 mod speed;
+mod speed_nights;
 mod speed_reports;
 mod stacks;
 mod stalls;

@@ -9,20 +9,16 @@ use ordeal_base::units::millis;
 use ordeal_crash as crash_test;
 use ordeal_crash::StoredTest;
 use ordeal_output::exit::Cause;
+use ordeal_output::problem::Problem;
 use ordeal_output::problem::signature::panic_site;
-use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{
-    Coverage, Event, RealTimeReplay, Recurrence, SpeedRecord, Store, Weakness, spans,
-};
+use ordeal_results::artifacts::{Coverage, Event, RealTimeReplay, SpeedRecord, Store, Weakness, spans};
 use ordeal_results::verdict::histories::phase_ns;
 
 use super::record::{Counts, ProfileStats, is_inconclusive};
 use crate::run::child::{error_line, read_result, read_stderr};
 
 const NS_PER_MS: u64 = 1_000_000;
-/// The kind of anomaly in which the final reads of two nodes disagree.
-const DIVERGENCE: &str = "divergent replicas";
 /// The weakness of a crash test whose time ended first.
 const UNTRIED_CLASSES: &str = "untried-classes";
 /// A walk counts as one episode for this many of its steps.
@@ -161,17 +157,6 @@ impl ChildRun {
         self.was_too_fast() || is_undecided || weak.any(|weak| weak.kind == Weakness::FEW_OPERATIONS)
     }
 
-    /// Returns whether a fast run only missed deadlines, and its replays at speed 1 did not fail.
-    pub(super) fn has_unconfirmed_deadline(&self) -> bool {
-        let is_unconfirmed = self.at_speed_1().is_some_and(|replay| replay.result <= Recurrence::NotRecurred);
-        let diagnosis = self.result.as_ref().and_then(|result| result.diagnosis.as_ref());
-        let anomalies =
-            Vec::from_iter(diagnosis.into_iter().flat_map(|it| it.counts.keys().map(String::as_str)));
-        let bugs = Vec::from_iter(self.problems.iter().filter(|it| it.is_bug()).map(|problem| problem.kind));
-        is_unconfirmed
-            && (self.speed().is_some_and(|speed| speed.liveness_only) || is_left_behind(&bugs, &anomalies))
-    }
-
     pub(super) fn has_not_started(&self) -> bool {
         self.code == Cause::SetUp.code() && self.load_ms() == 0
     }
@@ -299,30 +284,4 @@ fn describe_weakness(weakness: &Weakness) -> String {
 /// The name under which coverage counts a scenario.
 pub(super) fn scenario_situation(name: &str) -> String {
     format!("scenario {name}")
-}
-
-/// Returns whether a run's only bugs are a node that did not recover, and the writes that it then lacked at the end.
-fn is_left_behind(bugs: &[ProblemKind], anomalies: &[&str]) -> bool {
-    bugs.contains(&ProblemKind::NotRecovered)
-        && bugs.iter().all(|kind| matches!(kind, ProblemKind::NotRecovered | ProblemKind::Anomaly))
-        && anomalies == [DIVERGENCE]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn divergence_is_a_missed_deadline_only_beside_a_node_that_did_not_recover() {
-        use ProblemKind::{Anomaly, Crash, NotRecovered};
-        for (bugs, anomalies, expected) in [
-            (&[Anomaly, NotRecovered][..], &[DIVERGENCE][..], true),
-            (&[Anomaly], &[DIVERGENCE], false),
-            (&[Anomaly, NotRecovered], &[DIVERGENCE, "phantom"], false),
-            (&[Anomaly, NotRecovered], &["lost write"], false),
-            (&[Anomaly, NotRecovered, Crash], &[DIVERGENCE], false),
-        ] {
-            assert_eq!(is_left_behind(bugs, anomalies), expected, "{bugs:?} {anomalies:?}");
-        }
-    }
 }

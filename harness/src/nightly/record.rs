@@ -166,6 +166,9 @@ pub(super) struct Recipe {
     /// The name of its profile, if it is a crash test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) crash_test: Option<String>,
+    /// Whether it has a speed that a night chose, and not the user.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_speed_chosen: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ use rand::seq::{IteratorRandom, SliceRandom};
 
 use super::child_run::scenario_situation;
 use super::config::{Profile, Settings, Time};
-use super::profiles::{DEFAULT, STALLS, VARY_ALL};
+use super::profiles::{DEFAULT, FAST_OUTAGES, STALLS, VARY_ALL};
 use super::record::{ProfileStats, Recipe, Record};
 
 const SHORTENED_MS_MIN: u64 = 8_000;
@@ -138,7 +138,7 @@ impl Scheduler {
         let profile = entry.profile.name.clone();
         if entry.profile.is_crash_test {
             args.push(format!("--time={}", Time(time_ms)));
-            let recipe = Recipe { args, schedule: None, crash_test: Some(profile.clone()) };
+            let recipe = Recipe { args, crash_test: Some(profile.clone()), ..Recipe::default() };
             return Some(Draw { profile, recipe, time_ms });
         } else if let Some(scenario) = entry.scenarios.front() {
             args.push(format!("--scenario={}", scenario.name));
@@ -163,7 +163,9 @@ impl Scheduler {
             first.extend(entry.rare_episode(&tonight.profiles[&profile], &covered, tonight.launched));
             args.extend((!first.is_empty()).then(|| format!("--first={}", first.join(","))));
         }
-        Some(Draw { profile, recipe: Recipe::of_run(settings.config.with_speed(args)), time_ms })
+        let is_speed_chosen = profile == FAST_OUTAGES;
+        let recipe = Recipe { is_speed_chosen, ..Recipe::of_run(settings.config.with_speed(args)) };
+        Some(Draw { profile, recipe, time_ms })
     }
 
     /// Halves the speed of an optional profile that has its own, because a run found it too high.

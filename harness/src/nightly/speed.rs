@@ -33,6 +33,7 @@ pub(super) struct SpeedChoice {
     good_runs: u32,
     /// The last step up, until the runs at the new speed have shown whether it helps.
     raised_from: Option<Measured>,
+    has_given_up: bool,
 }
 
 /// A speed, and the real failover time at it.
@@ -53,6 +54,7 @@ impl SpeedChoice {
             shortest_ms: u64::MAX,
             good_runs: 0,
             raised_from: None,
+            has_given_up: false,
         }
     }
 
@@ -103,6 +105,11 @@ impl SpeedChoice {
     /// Returns to speed 1 for the rest of the night.
     pub(super) fn give_up(&mut self) {
         self.change(1, 0);
+        self.has_given_up = true;
+    }
+
+    pub(super) fn has_given_up(&self) -> bool {
+        self.has_given_up
     }
 
     fn change(&mut self, factor: u32, ceiling: u32) {

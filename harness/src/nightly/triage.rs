@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use ordeal_base::units::millis;
+use ordeal_lab::clocks::Speed;
 use ordeal_output::secrets;
 use ordeal_plan::Schedule;
 use ordeal_run::spec::Checks;
@@ -54,7 +55,12 @@ impl Recipe {
             let value = if arg.contains('=') { None } else { given.next() };
             args.push(value.map_or_else(|| arg.clone(), |value| format!("{arg}={value}")));
         }
-        Recipe { args, schedule: Some(lines.join("\n") + "\n"), crash_test: None }
+        Recipe {
+            args,
+            schedule: Some(lines.join("\n") + "\n"),
+            crash_test: None,
+            is_speed_chosen: self.is_speed_chosen,
+        }
     }
 
     /// The number of faults or episodes in the schedule.
@@ -65,6 +71,11 @@ impl Recipe {
     /// The time that the schedule sets, or zero.
     pub(super) fn time_ms(&self) -> u64 {
         self.schedule().and_then(|schedule| schedule.options.time).map_or(0, millis)
+    }
+
+    /// The speed that the schedule sets, or 1.
+    pub(super) fn scheduled_speed(&self) -> u32 {
+        self.schedule().and_then(|schedule| schedule.options.speed).map_or(1, Speed::factor)
     }
 
     fn schedule(&self) -> Option<Schedule> {

@@ -69,8 +69,22 @@ impl Task {
     /// Returns the recipe with the speed that the night chose.
     pub(super) fn recipe_as_run(&self) -> Recipe {
         let mut recipe = self.recipe.clone();
-        recipe.args.extend(self.chosen_speed().map(|speed| format!("--speed={speed}")));
+        if let Some(speed) = self.chosen_speed() {
+            recipe.args.push(format!("--speed={speed}"));
+            recipe.is_speed_chosen = true;
+        }
         recipe
+    }
+
+    /// Takes a speed that a night chose out of the recipe. A schedule then takes that many times as long.
+    pub(super) fn without_chosen_speed(mut self) -> Task {
+        if self.recipe.is_speed_chosen {
+            self.time_ms *= u64::from(self.recipe.scheduled_speed());
+            self.recipe.args.retain(|arg| !arg.starts_with("--speed="));
+            self.recipe.args.push("--speed=1".to_owned());
+            self.recipe.is_speed_chosen = false;
+        }
+        self
     }
 
     pub(super) fn label(&self) -> String {

@@ -31,6 +31,13 @@ impl Runner<'_> {
     pub(super) fn next_task(&mut self) -> Option<Task> {
         let urgent =
             self.follow_ups.pop_front().or_else(|| self.next_stored()).or_else(|| self.next_triage());
+        // The recipe of a failure keeps the speed at which it was found. `shrink` takes that from the run itself.
+        let urgent = urgent.map(|task| match task.purpose {
+            Purpose::Stored { .. } | Purpose::Replay { .. } if self.speed.has_given_up() => {
+                task.without_chosen_speed()
+            }
+            _ => task,
+        });
         urgent.or_else(|| {
             let running_ms = |profile: &str| {
                 self.jobs.iter().filter(|job| job.task.label() == profile).map(|job| job.task.time_ms).sum()

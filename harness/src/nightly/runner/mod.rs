@@ -3,6 +3,7 @@
 //!
 //! The record is saved whenever a child starts or ends.
 
+mod confirmation;
 mod job;
 mod launch;
 mod results;

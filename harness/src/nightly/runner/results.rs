@@ -61,11 +61,6 @@ impl Runner<'_> {
         }
         let before = self.speed.factor();
         let reason = match job.task.chosen_speed() {
-            // At speed 1, a missed deadline is a finding. A faster night could hide the next one too.
-            Some(_) if outcome.has_unconfirmed_deadline() => {
-                self.speed.give_up();
-                "a missed deadline is certain only in real time"
-            }
             Some(_) if outcome.has_not_started() => {
                 self.speed.give_up();
                 "a faster run did not start"
@@ -115,6 +110,7 @@ impl Runner<'_> {
         }
         let is_refused =
             [Cause::Usage, Cause::BadInput].iter().any(|cause| status.code() == Some(cause.code().into()));
+        let confirmation = self.doubt_failures(job, &mut outcome);
         match &job.task.purpose {
             Purpose::Canary => {
                 self.tonight_mut().usage.canary_ms += time_ms;
@@ -152,7 +148,7 @@ impl Runner<'_> {
                 } else {
                     self.tonight_mut().chosen_speed = self.tonight().chosen_speed.max(*speed);
                     self.adapt_to(job, &outcome);
-                    self.finish_run(job, profile, retry_of.as_deref(), &outcome)?;
+                    self.finish_run(job, profile, retry_of.as_deref(), &outcome, confirmation)?;
                 }
             }
             // A schedule that this machine or version cannot run would otherwise fail every later night.
@@ -164,10 +160,10 @@ impl Runner<'_> {
                     let replays = self.tonight_mut().replays.entry(signature.clone()).or_default();
                     replays.note(outcome.reproduces(signature, *code));
                 }
-                self.finish_run(job, STORED, None, &outcome)?;
+                self.finish_run(job, STORED, None, &outcome, confirmation)?;
             }
             Purpose::Replay { signature, until_ms } => {
-                self.finish_replay(job, signature, *until_ms, &outcome)?;
+                self.finish_replay(job, signature, *until_ms, &outcome, confirmation)?;
             }
             Purpose::Shrink { .. } => unreachable!("handled above"),
         }
@@ -209,6 +205,7 @@ impl Runner<'_> {
         signature: &str,
         until_ms: u64,
         outcome: &ChildRun,
+        confirmation: Option<Recipe>,
     ) -> anyhow::Result<()> {
         self.log(&job.task, outcome.problems.first().map_or("passed", |problem| &problem.signature));
         if let Some(group) = self.tonight_mut().groups.get_mut(signature)
@@ -220,20 +217,28 @@ impl Runner<'_> {
         let is_new = |problem: &&Problem| {
             is_bug(problem.cause.code()) && !self.tonight().groups.contains_key(&problem.signature)
         };
-        let new = Vec::from_iter(outcome.problems.iter().filter(is_new));
-        self.record_problems(job, TRIAGE, outcome, &new)?;
+        let mut new = Vec::from_iter(outcome.problems.iter().filter(is_new));
+        let doubted =
+            outcome.problems.iter().filter(|it| confirmation.is_some() && it.cause == Cause::Undecided);
+        new.extend(doubted);
+        let unaccepted = self.record_problems(job, TRIAGE, outcome, &new)?;
+        if let Some(recipe) = confirmation {
+            self.queue_retry(job, TRIAGE, recipe, retriable(&unaccepted));
+        }
         if outcome.load_ms() > 0 {
             self.follow_ups.extend(self.next_replay(signature, until_ms));
         }
         Ok(())
     }
 
+    /// `confirmation` is the recipe that must confirm the run's failures in real time, if they need that.
     fn finish_run(
         &mut self,
         job: &Job,
         profile: &str,
         retry_of: Option<&[String]>,
         outcome: &ChildRun,
+        confirmation: Option<Recipe>,
     ) -> anyhow::Result<()> {
         let time_ms = self.now_ms() - job.started_ms;
         let stats = outcome.stats(time_ms);
@@ -261,7 +266,7 @@ impl Runner<'_> {
             );
         }
         let mut problems = Vec::from_iter(&outcome.problems);
-        if let Some(signature) = outcome.known_failure() {
+        if let Some(signature) = outcome.known_failure().filter(|_| confirmation.is_none()) {
             self.log(&job.task, &format!("ended early, probably by group {}", group_id(signature)));
             // The night has asked for that, so it needs neither a group nor a retry.
             problems.retain(|problem| problem.cause != Cause::Undecided);
@@ -272,20 +277,23 @@ impl Runner<'_> {
             }
         }
         let unaccepted = self.record_problems(job, profile, outcome, &problems)?;
-        // A busy machine can cause a set-up error, an unknown verdict or a missed limit, but none of these.
-        let has_bug = unaccepted.values().any(|&code| is_bug(code) || code == Cause::OwnBug.code());
-        let is_doubtful = job.task.chosen_speed().is_some() && outcome.has_unconfirmed_deadline();
-        let is_final = job.killed.is_some() || (has_bug && !is_doubtful);
         if unaccepted.is_empty() {
             for signature in retry_of.filter(|_| !is_inconclusive(outcome.code)).unwrap_or_default() {
                 self.tonight_mut().groups.entry(signature.clone()).and_modify(|group| group.transient += 1);
             }
-        } else if !is_final && retry_of.is_none() {
-            let retry_of = Some(unaccepted.into_keys().collect());
-            // A retry decides whether the night fails, so it does not get a speed that the night chose.
-            let purpose = Purpose::Explore { profile: profile.to_owned(), speed: None, retry_of };
-            self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
-        } else if self.settings.fail_fast {
+            return Ok(());
+        }
+        let signatures = retriable(&unaccepted);
+        let is_final = job.killed.is_some() || retry_of.is_some() || signatures.len() < unaccepted.len();
+        if !is_final || confirmation.is_some() {
+            self.queue_retry(
+                job,
+                profile,
+                confirmation.unwrap_or_else(|| job.task.recipe.clone()),
+                signatures,
+            );
+        }
+        if is_final && self.settings.fail_fast {
             self.final_state.get_or_insert(State::Finished);
         }
         Ok(())
@@ -325,22 +333,27 @@ impl Runner<'_> {
         Ok(unaccepted)
     }
 
-    /// Moves the files of a run into the store.
-    fn keep_run(&self, job: &Job, profile: &str, outcome: &ChildRun) -> anyhow::Result<Example> {
+    /// Returns the recipe that repeats a run, with the faults that it executed.
+    pub(super) fn recipe_of_failure(&self, job: &Job, outcome: &ChildRun) -> Recipe {
+        let recipe = job.task.recipe_as_run();
         // The executed schedule of a set-up error may lack the fault that failed.
         let summary = outcome.result.as_ref().map(|result| &result.summary);
         let summary = summary.filter(|summary| summary.scenario.is_none() && !is_inconclusive(summary.exit));
-        let recipe = match summary.and_then(|summary| fs::read_to_string(summary.run_dir().schedule()).ok()) {
-            Some(schedule) => job.task.recipe.with_schedule(&schedule, &self.settings.target),
-            None => job.task.recipe_as_run(),
-        };
+        match summary.and_then(|summary| fs::read_to_string(summary.run_dir().schedule()).ok()) {
+            Some(schedule) => recipe.with_schedule(&schedule, &self.settings.target),
+            None => recipe,
+        }
+    }
+
+    /// Moves the files of a run into the store.
+    fn keep_run(&self, job: &Job, profile: &str, outcome: &ChildRun) -> anyhow::Result<Example> {
         let example = Example {
             id: job.id.clone(),
             profile: profile.to_owned(),
             time_ms: (self.now_ms() - job.started_ms)
                 .saturating_sub(outcome.at_speed_1().map_or(0, |replay| replay.time_ms)),
             message: outcome.message(),
-            recipe,
+            recipe: self.recipe_of_failure(job, outcome),
             ..Example::default()
         };
         let (run, kept) = (outcome.dir.as_ref().unwrap_or(&job.process.dir), self.store.failure(&job.id));
@@ -370,4 +383,11 @@ impl Runner<'_> {
         self.log(&job.task, &format!("skipped for the rest of the night: {reason}"));
         self.tonight_mut().profiles.entry(profile.to_owned()).or_default().skipped = Some(reason);
     }
+}
+
+/// Returns the signatures that a retry can clear. A busy machine can cause a set-up error, an unknown verdict or a missed
+/// limit, but no bug.
+fn retriable(codes: &BTreeMap<String, u8>) -> Vec<String> {
+    let passing = codes.iter().filter(|&(_, &code)| !is_bug(code) && code != Cause::OwnBug.code());
+    passing.map(|(signature, _)| signature.clone()).collect()
 }
