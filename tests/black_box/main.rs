@@ -82,6 +82,7 @@ mod tab;
 #[path = "../../examples/tickets/tests/tickets.rs"]
 mod tickets;
 mod triggers;
+mod unprivileged;
 mod verdicts;
 mod warnings;
 mod watch;
