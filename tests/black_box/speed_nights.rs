@@ -4,9 +4,10 @@ use serde_json::{Value, json};
 use test_support::{Need, require};
 
 use super::example::script_until;
-use super::nightly::{Fixture, assert_fields};
+use super::nightly::{Fixture, assert_fields, terminate};
 
-const NIGHT: &str = "nightly --system system.toml --budget 1h --jobs 1 --config config.toml --fail-fast";
+const NIGHT: &str =
+    "nightly --system system.toml --budget 1h --jobs 1 --config config.toml --store s --fail-fast";
 /// Leaves the confirmation to the night's retry, because a run then makes no replays of its own.
 const NO_TRIAGE: &str = "triage-percent = 0";
 const SYSTEM: &str = r#"
@@ -52,10 +53,15 @@ fn configure(fixture: &Fixture, profile: &str, settings: &str) {
     fixture.write("config.toml", &format!("canary = []\n{settings}\nprofile = [{profile}]"));
 }
 
-/// Runs a night that must return to speed 1 and pass its retry. It ends early, because its one profile is then skipped.
+/// Runs a night until it has returned to speed 1 and passed its retry. Nothing but the interrupt may stand against it.
 fn night_without_finding(fixture: &Fixture) -> Value {
-    let output = fixture.run(&format!("{NIGHT} --json")).exits(0).stderr_has("speed 1, because");
-    let report = super::json(&output.stdout);
+    terminate(fixture.start(NIGHT, |log| log.contains("(retry): passed")));
+    assert!(fixture.read("log").contains("speed 1, because"), "{}", fixture.read("log"));
+    let report = super::json(&fixture.read("s/report.json"));
+    assert!(
+        report["problems"].as_array().unwrap().iter().all(|problem| problem["code"] == 130),
+        "{report:#}"
+    );
     assert_fields(&report, &json!({"failed": 0, "inconclusive": 1}));
     let groups = report["groups"].as_array().unwrap();
     let doubted = groups.iter().find(|group| group["status"] == "new").unwrap();
