@@ -93,11 +93,11 @@ fn transfer(socket: &mut Socket, bank: &str, transfer: &Json) -> anyhow::Result<
 }
 
 fn balances(socket: &mut Socket, bank: &str) -> anyhow::Result<Json> {
-    // `0` is the character after `/`.
-    let (start, end) = (literal(&format!("{bank}/")), literal(&format!("{bank}0")));
+    // A range of keys would depend on the database's collation.
+    let prefix = literal(&format!("{bank}/"));
     let sql = format!(
-        "select coalesce(json_object_agg(substr(k, length({start}) + 1), v::bigint), '{{}}') \
-         from ordeal where k >= {start} and k < {end}"
+        "select coalesce(json_object_agg(substr(k, length({prefix}) + 1), v::bigint), '{{}}') \
+         from ordeal where left(k, length({prefix})) = {prefix}"
     );
     Ok(serde_json::from_str(&query(socket, &sql)?.context("the reply has no row")?)?)
 }
