@@ -172,15 +172,19 @@ impl Nats {
                 received.insert(message.sequence()?, element(&message.payload));
             }
             let info = self.api(&format!("$JS.API.CONSUMER.INFO.{}.{key}", QUEUES.name), "", deadline)?;
+            let delivered = info["delivered"]["stream_seq"].as_u64().context("the reply lacks delivered")?;
             let count =
                 |field: &str| info[field].as_u64().with_context(|| format!("the reply lacks {field}"));
             owed = count("num_pending")?
                 .saturating_add(count("num_ack_pending")?)
                 .saturating_sub(received.len() as u64);
+            // A member that has not yet started its replica of the consumer answers at once, with zeros. If nothing has
+            // been received, the stream's last message shows that below.
+            if received.last_key_value().is_some_and(|(newest, _)| delivered < *newest) {
+                owed = owed.max(1);
+            }
             // A consumer counts the messages in its own leader's replica, which may be behind the stream's leader.
             if owed == 0 {
-                let delivered =
-                    info["delivered"]["stream_seq"].as_u64().context("the reply lacks delivered")?;
                 let last = self.last_sequence(QUEUES, key, deadline)?;
                 if last > delivered && !received.contains_key(&last) {
                     owed = 1;

@@ -95,6 +95,45 @@ fn a_consumer_that_is_behind_its_stream_fails_the_drain() {
 }
 
 #[test]
+fn a_blank_reply_about_the_consumer_does_not_end_the_drain() {
+    let delivery =
+        |sequence: u64| format!("MSG queues.q 1 $JS.ACK.queues.q.1.{sequence}.1.0.0 1\r\n{sequence}\r\n");
+    let stored =
+        |sequence: u64| json!({"message": {"seq": sequence, "data": STANDARD.encode(sequence.to_string())}});
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let serve = || {
+        let mut stream = &listener.accept().unwrap().0;
+        stream.write_all(b"INFO {}\r\n").unwrap();
+        // The first message waits for its redelivery during the first pull.
+        let mut available = [2, 1].into_iter();
+        let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+        while let Some(request) = lines.find(|line| line.starts_with("PUB $JS.API")) {
+            let (inbox, payload) = (request.split(' ').nth(2).unwrap(), lines.next().unwrap());
+            let body = match serde_json::from_str::<Json>(&payload).unwrap_or_default()["seq"].as_u64() {
+                _ if request.contains("CONSUMER.INFO") => {
+                    json!({"num_pending": 0, "num_ack_pending": 0, "delivered": {"stream_seq": 0}})
+                }
+                Some(3) => json!({"error": {"err_code": MESSAGE_NOT_FOUND}}),
+                sequence => stored(sequence.unwrap_or(2)),
+            };
+            let reply = if request.contains("MSG.NEXT") {
+                let (message, header) = (available.next().map(delivery), "NATS/1.0 404 No Messages\r\n\r\n");
+                format!("{}HMSG {inbox} 1 {1} {1}\r\n{header}\r\n", message.unwrap_or_default(), header.len())
+            } else {
+                format!("MSG {inbox} 1 {}\r\n{body}\r\n", body.to_string().len())
+            };
+            stream.write_all(reply.as_bytes()).unwrap();
+        }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(serve);
+        let connection = Connection::to(listener.local_addr().unwrap());
+        let mut nats = Nats { consumers: ["q".to_owned()].into(), ..Nats::new(connection, 1) };
+        assert_eq!(nats.drain("q", soon()).unwrap(), json!([1, 2]));
+    });
+}
+
+#[test]
 fn a_store_error_is_not_the_end_of_a_stream() {
     let absent = json!({"error": {"err_code": MESSAGE_NOT_FOUND}});
     let [first, second] = [1, 2].map(|sequence| json!({"message": {"seq": sequence, "data": "Nw=="}}));
