@@ -436,7 +436,7 @@ pub(crate) fn parse_line(line: &[u8]) -> Parsed {
     }
 }
 
-fn trim_zeros(text: &[u8]) -> &[u8] {
+pub(super) fn trim_zeros(text: &[u8]) -> &[u8] {
     let end = text.iter().rposition(|&byte| byte != 0).map_or(0, |at| at + 1);
     &text[..end]
 }

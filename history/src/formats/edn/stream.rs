@@ -2,12 +2,18 @@
 //!
 //! A file is a sequence of forms, or one vector or list that holds them. The parser works on a slice: when it
 //! gets close to the end of the buffer, the buffer is refilled and the form is parsed again.
+//!
+//! A full disk or a kill can end a file of JSON lines within its last line. Such a *torn* line is an error, which
+//! a caller can tell from others.
 
 use std::io::Read;
+
+use serde::de::IgnoredAny;
 
 use super::parser::{Parsed, Parser, Position, Syntax};
 use super::value::Form;
 use crate::formats::error::{ParseError, Place};
+use crate::formats::jsonl::trim_zeros;
 
 /// The longest entry. A final read holds a whole set or log.
 pub(crate) const ENTRY_BYTES_MAX: usize = 64 << 20;
@@ -25,6 +31,8 @@ pub(crate) struct Forms<R> {
     position: Position,
     is_exhausted: bool,
     wrapper: Wrapper,
+    /// The start of the torn line, once the reader has reached it.
+    torn: Option<Place>,
 }
 
 /// The collection around the forms.
@@ -39,7 +47,7 @@ enum Wrapper {
 impl<R: Read> Forms<R> {
     pub(crate) fn new(inner: R, syntax: Syntax) -> Self {
         let (position, wrapper) = (Position::START, Wrapper::Undecided);
-        Forms { inner, syntax, buffer: Vec::new(), position, is_exhausted: false, wrapper }
+        Forms { inner, syntax, buffer: Vec::new(), position, is_exhausted: false, wrapper, torn: None }
     }
 
     /// Returns the next form and its position, or `None` at the end.
@@ -66,11 +74,21 @@ impl<R: Read> Forms<R> {
                 return Err(ParseError::at(start, detail, "look for a missing quote or bracket"));
             }
             if self.is_exhausted || parser.position.at + LOOKAHEAD_BYTES <= self.buffer.len() {
+                let is_last_json_line =
+                    self.is_exhausted && matches!((self.syntax, wrapper), (Syntax::Json, Wrapper::None));
+                if parsed.is_err() && is_last_json_line && is_torn(&self.buffer[self.position.at..]) {
+                    self.torn = Some(start);
+                }
                 (self.position, self.wrapper) = (parser.position, wrapper);
                 return parsed.map_err(|error| *error);
             }
             self.refill()?;
         }
+    }
+
+    /// Returns the start of the last line, if it has failed to parse because it is torn.
+    pub(crate) fn torn(&self) -> Option<Place> {
+        self.torn
     }
 
     /// At least doubles the unread bytes, so that the repeated attempts on a long form take linear time.
@@ -108,6 +126,18 @@ impl Wrapper {
             parser.position.at += 1;
         }
     }
+}
+
+/// Whether the rest of a file is the beginning of a JSON object, without a line end.
+#[cold]
+fn is_torn(rest: &[u8]) -> bool {
+    let line = rest.trim_ascii_start();
+    // A power failure can leave zeros in place of the rest of the line.
+    let text = trim_zeros(line);
+    let is_cut = |text: &[u8]| serde_json::from_slice::<IgnoredAny>(text).is_err_and(|error| error.is_eof());
+    // A number that ends in its sign or its point is invalid without another digit.
+    let is_prefix = text.starts_with(b"{") && (is_cut(text) || is_cut(&[text, b"0"].concat()));
+    !line.contains(&b'\n') && (text.is_empty() || is_prefix)
 }
 
 #[cfg(test)]

@@ -48,7 +48,14 @@ pub(super) fn lines<'a>(inner: impl Read + 'a, format: Format) -> Box<dyn Lines 
 
 impl<R: Read> Lines for Forms<R> {
     fn read(&mut self, line: &mut Line) -> Result<bool, ParseError> {
-        Ok(self.next_with(|parser| line.parse(parser))?.is_some())
+        match self.next_with(|parser| line.parse(parser)) {
+            Err(_) if self.torn().is_some() => Ok(false),
+            entry => Ok(entry?.is_some()),
+        }
+    }
+
+    fn omitted(&self) -> Option<String> {
+        self.torn().map(|place| format!("the last record is torn and is left out ({place})"))
     }
 }
 
