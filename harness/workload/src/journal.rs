@@ -1,13 +1,24 @@
 //! Records operations: key-value calls in Ordeal's own format, and all others as Jepsen's JSON lines.
+//!
+//! A reply may be longer than a line of the history. It is then recorded in part, and never dropped. No workload writes
+//! a value as long as that part, so the checker still finds that nobody wrote it.
 
 use std::fmt::Write;
 use std::sync::{Arc, Mutex};
 
 use ordeal_base::threads::Lock;
-use ordeal_history::{ClientId, OpId, Outcome, Recorder};
+use ordeal_history::models::OpResult;
+use ordeal_history::{Answer, ClientId, OpId, Outcome, Recorder};
 use ordeal_output::secrets;
 use ordeal_system::op::{Completion, Op};
-use serde_json::json;
+use serde_json::{Value, json};
+
+/// The text that is recorded of one error, or of the values of one key-value answer. JSON may take six times as much.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+/// The longest result of any other operation whose strings are recorded whole: half of a line.
+const RESULT_BYTES_MAX: usize = 32 << 20;
+/// What is kept of each string of a longer result.
+const STRING_BYTES_MAX: usize = 1 << 10;
 
 /// The history of one workload.
 pub struct Journal {
@@ -51,15 +62,19 @@ impl Journal {
     ) -> anyhow::Result<()> {
         if let Some(id) = id {
             let mut outcome = completion.outcome();
-            if let Outcome::Failed(error) | Outcome::Unknown(error) = &mut outcome {
-                *error = secrets::mask(error).into_owned();
+            match &mut outcome {
+                Outcome::Ok(answer, _) => shorten_answer(answer),
+                Outcome::Failed(error) | Outcome::Unknown(error) => *error = recorded_error(error),
             }
             return Ok(self.recorder.returned(id, outcome, sender.node)?);
         }
         match completion {
             Completion::Ok(result) => {
-                let result = op.result.store(raw.unwrap_or_else(|| result.to_string()), &op.value);
-                self.line(sender, op, "ok", &result, None)
+                let mut text = raw.unwrap_or_else(|| result.to_string());
+                if text.len() > RESULT_BYTES_MAX {
+                    text = with_short_strings(result).to_string();
+                }
+                self.line(sender, op, "ok", &op.result.store(text, &op.value), None)
             }
             Completion::Failed(error) => self.line(sender, op, "fail", &op.value.to_string(), Some(error)),
             Completion::Unknown(error) => self.line(sender, op, "info", &op.value.to_string(), Some(error)),
@@ -81,7 +96,7 @@ impl Journal {
         }
         write!(line, r#""value":{value},"#)?;
         if let Some(error) = error {
-            write!(line, r#""error":{},"#, json!(secrets::mask(error)))?;
+            write!(line, r#""error":{},"#, json!(recorded_error(error)))?;
             line += if sender.is_error_expected { r#""excused?":true,"# } else { "" };
         }
         line += if sender.is_final { r#""final?":true,"# } else { "" };
@@ -92,4 +107,52 @@ impl Journal {
         write!(line, r#""time":{}}}"#, self.recorder.now_ns())?;
         Ok(self.recorder.append(line)?)
     }
+}
+
+/// Masks the secrets first, since a part of one would not be recognized.
+fn recorded_error(error: &str) -> String {
+    let masked = secrets::mask(error);
+    abbreviation(&masked, TEXT_BYTES_MAX).unwrap_or_else(|| masked.into_owned())
+}
+
+fn shorten_answer(answer: &mut Answer) {
+    match answer {
+        Answer::Value(Some(value)) | Answer::CasFailed(Some(value)) => {
+            if let Some(short) = abbreviation(value, TEXT_BYTES_MAX) {
+                *value = short.into();
+            }
+        }
+        Answer::Txn(txn) => {
+            let bytes_max = TEXT_BYTES_MAX / txn.results.len().max(1);
+            for result in &mut txn.results {
+                if let OpResult::Value(Some((value, _))) = result
+                    && value.len() > bytes_max
+                {
+                    // A list must stay a list, and has a space after each element.
+                    let start = &value[..value.floor_char_boundary(bytes_max)];
+                    *value = start.rfind(' ').map_or(start, |end| &start[..=end]).into();
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn with_short_strings(value: &Value) -> Value {
+    match value {
+        Value::String(text) => abbreviation(text, STRING_BYTES_MAX).unwrap_or_else(|| text.clone()).into(),
+        Value::Array(values) => values.iter().map(with_short_strings).collect(),
+        Value::Object(fields) => {
+            fields.iter().map(|(name, value)| (name.clone(), with_short_strings(value))).collect()
+        }
+        _ => value.clone(),
+    }
+}
+
+/// Returns the beginning and the length of a text, if it has more than `bytes_max`.
+fn abbreviation(text: &str, bytes_max: usize) -> Option<String> {
+    if text.len() <= bytes_max {
+        return None;
+    }
+    Some(format!("{}… ({} bytes)", &text[..text.floor_char_boundary(bytes_max)], text.len()))
 }

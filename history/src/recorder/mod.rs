@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use crate::formats::jsonl::{Header, line_of};
+use crate::formats::edn::stream::ENTRY_BYTES_MAX;
+use crate::formats::jsonl::{Header, LINE_BYTES_MAX, line_of};
 use crate::operation::{Call, ClientId, Event, OpId, Outcome};
 use crate::recorder::tap::Tap;
 
@@ -18,6 +19,7 @@ use crate::recorder::tap::Tap;
 /// * Ids ascend in the order of the file.
 /// * After the first error nothing more is written and every call returns that error, so only the last line
 ///   can be torn.
+/// * A line that is too long for the readers is refused. That error concerns only its own call.
 #[derive(Debug)]
 pub struct Recorder {
     path: PathBuf,
@@ -35,11 +37,14 @@ struct State {
 
 /// An event could not be written. The earlier events were.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{path}: cannot record the history: {detail}\nhint: check the free space and the health of the disk")]
+#[error("{path}: cannot record the history: {detail}\nhint: {hint}")]
 pub struct RecordError {
     path: PathBuf,
     detail: String,
+    hint: &'static str,
 }
+
+const DISK_HINT: &str = "check the free space and the health of the disk";
 
 impl Recorder {
     /// Creates the file, which must not exist, and writes the header. Times are measured from now.
@@ -66,7 +71,11 @@ impl Recorder {
     /// [`RecordError`] when the file exists or cannot be created.
     pub fn create_empty(path: &Path, origin: Instant) -> Result<Self, RecordError> {
         let file = OpenOptions::new().append(true).create_new(true).open(path);
-        let file = file.map_err(|error| RecordError { path: path.to_owned(), detail: error.to_string() })?;
+        let file = file.map_err(|error| RecordError {
+            path: path.to_owned(),
+            detail: error.to_string(),
+            hint: DISK_HINT,
+        })?;
         let state = State { file, next_op: 0, failed: None, tap: None };
         Ok(Recorder { path: path.to_owned(), origin, state: Mutex::new(state) })
     }
@@ -77,6 +86,7 @@ impl Recorder {
     /// [`RecordError`].
     pub fn append(&self, mut line: String) -> Result<(), RecordError> {
         line.push('\n');
+        self.check_length(line.as_bytes(), ENTRY_BYTES_MAX)?;
         let mut state = self.lock();
         self.check_healthy(&state)?;
         let result = state.file.write_all(line.as_bytes());
@@ -176,7 +186,9 @@ impl Recorder {
 
     fn write(&self, state: &mut State, event: &Event) -> Result<(), RecordError> {
         self.check_healthy(state)?;
-        let result = state.file.write_all(&line_of(event));
+        let line = line_of(event);
+        self.check_length(&line, LINE_BYTES_MAX)?;
+        let result = state.file.write_all(&line);
         self.record_error(state, result)?;
         if let Some(tap) = &state.tap {
             tap.offer(event);
@@ -184,10 +196,23 @@ impl Recorder {
         Ok(())
     }
 
+    fn check_length(&self, line: &[u8], bytes_max: usize) -> Result<(), RecordError> {
+        if line.len() <= bytes_max {
+            return Ok(());
+        }
+        Err(RecordError {
+            path: self.path.clone(),
+            detail: format!("an operation takes {} bytes, and a line may have {bytes_max}", line.len()),
+            hint: "use smaller values",
+        })
+    }
+
     fn check_healthy(&self, state: &State) -> Result<(), RecordError> {
         match &state.failed {
             None => Ok(()),
-            Some(detail) => Err(RecordError { path: self.path.clone(), detail: detail.clone() }),
+            Some(detail) => {
+                Err(RecordError { path: self.path.clone(), detail: detail.clone(), hint: DISK_HINT })
+            }
         }
     }
 
@@ -231,5 +256,19 @@ mod tests {
         );
         assert!(recorder.returned(OpId(0), Outcome::Failed(String::new()), None).is_err());
         assert!(recorder.sync().is_err());
+    }
+
+    #[test]
+    fn a_line_that_no_reader_takes_is_refused_and_the_history_goes_on() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("history.jsonl");
+        let recorder = Recorder::create(&path, &Header::default()).unwrap();
+        let huge = "\u{1}".repeat(LINE_BYTES_MAX / 5);
+        assert!(recorder.invoke(ClientId(1), "k", Call::Write(huge.as_str().into())).is_err());
+        let op = recorder.invoke(ClientId(1), "k", Call::Read).unwrap();
+        assert!(recorder.returned(op, Outcome::Failed(huge), None).is_err());
+        assert!(recorder.append(" ".repeat(ENTRY_BYTES_MAX)).is_err());
+        recorder.returned(op, Outcome::Failed("no".to_owned()), None).unwrap();
+        assert_eq!(crate::read_file(&path).unwrap().history.operations.len(), 1);
     }
 }
