@@ -1,4 +1,5 @@
-//! Clients report only what a server said: replies that are cut short, and final reads that are redirected.
+//! Clients report only what a server said: replies that are cut short, oversized or in another form, and final reads
+//! that are redirected or never sent.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -7,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use test_support::{Need, require};
 
-use super::example::Example;
+use super::example::{Example, until_completed};
 use super::{ChildGuard, json};
 
 #[test]
@@ -63,4 +64,124 @@ fn a_final_read_through_sentinel_counts_for_the_node_that_was_asked() {
         BTreeSet::from_iter(answers.map(|it| it["node"].to_string())).len()
     };
     assert_eq!((nodes(false), nodes(true)), (1, 3));
+}
+
+/// A server that keeps its data only as text. `tamper` may change a reply.
+const TEXT_SERVER: &str = r#"
+data = {}
+def answer(workload, f, key, value):
+    if f == "txn":
+        for step in value:
+            if step[0] == "w":
+                data[step[1]] = str(step[2])
+            else:
+                step[2] = data.get(step[1])
+        return value
+    if workload is None:
+        return data.get(key) if f == "read" else data.update({key: value})
+    items = data.setdefault((workload, key), [])
+    if f in ("add", "append", "enqueue"):
+        items.append(str(value))
+        return len(items) - 1
+    if f in ("remove", "ack"):
+        return items.remove(str(value))
+    if f == "dequeue":
+        return items[0] if items else None
+    return list(enumerate(items))[value:] if workload == "log" else items
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        for op in map(json.loads, self.rfile):
+            with lock:
+                try:
+                    value = answer(op.get("workload"), op["f"], op.get("key"), op.get("value"))
+                    reply = {"id": op["id"], "type": "ok", "value": value}
+                except ValueError:
+                    reply = {"id": op["id"], "type": "fail", "error": "absent"}
+                tamper(op, reply)
+                line = json.dumps(reply)
+            self.wfile.write(line.encode() + b"\n")
+lock = threading.Lock()
+socketserver.ThreadingTCPServer.request_queue_size = 64
+socketserver.ThreadingTCPServer((sys.argv[1], 4000), Handler).serve_forever()
+"#;
+
+/// Returns a system of one such server, with these Python definitions.
+fn text_system(definitions: &str) -> Option<Example> {
+    let example = Example::needing("system.toml")?;
+    example.write(
+        "server.py",
+        &format!("import json, socketserver, sys, threading\n{definitions}{TEXT_SERVER}"),
+    );
+    let system = r#"
+name = "text"
+workloads = ["register", "set", "listing", "log", "queue", "rw-register"]
+ports = { client = 4000 }
+client = { builtin = "json", emulate = [] }
+process = [{ command = ["python3", "{{ here }}/server.py", "{{ ip }}"] }]
+defaults = { nodes = 1, clients = 3, rate = 200, time = "1s", op-timeout = "30s" }
+"#;
+    example.write("system.toml", system);
+    example.write("calm", &until_completed(100));
+    Some(example)
+}
+
+#[test]
+#[ignore = "long"]
+fn integers_that_come_back_as_text_are_not_lost() {
+    let Some(example) = text_system("def tamper(op, reply): pass") else { return };
+    for workload in ["set", "listing", "log", "queue", "rw-register"] {
+        example.run(&format!("run --system . --schedule calm --workload {workload}")).exits(0);
+    }
+}
+
+#[test]
+fn a_reply_that_is_longer_than_a_line_of_the_history_is_still_checked() {
+    let definitions = r#"
+changes = [{"value": "v" * 9_000_000}, {"value": "\1" * 1_500_000}, {"type": "fail", "error": "\1" * 1_500_000}]
+def tamper(op, reply):
+    if op["f"] == "read" and op["key"][0] == "k" and changes:
+        reply.update(changes.pop())
+"#;
+    let Some(example) = text_system(definitions) else { return };
+    let summary = example.json("run --system . --schedule calm", 10);
+    assert_eq!(summary["anomalies"][0]["kind"], "phantom", "{}", summary["anomalies"][0]["kind"]);
+    example.run("check latest").exits(10);
+    assert_eq!(example.read("ordeal-runs/latest/history.jsonl").matches(" bytes)").count(), 3);
+}
+
+#[test]
+fn a_torn_history_of_any_workload_still_has_a_report() {
+    let example = Example::new();
+    example.write("calm", &until_completed(200));
+    example.run("run --nodes 1 --schedule calm --time 1s").exits(0);
+    for name in ["history.jsonl", "history-watch.jsonl", "history-listing.jsonl", "events.jsonl"] {
+        let path = format!("ordeal-runs/latest/{name}");
+        let text = example.read(&path);
+        example.write(&path, &text[..text.len() - 9]);
+    }
+    std::fs::remove_file(example.0.path().join("ordeal-runs/latest/verdict.json")).unwrap();
+    example.run("report latest").exits(0);
+}
+
+#[test]
+fn nodes_that_were_never_asked_for_a_final_read_are_not_called_silent() {
+    let example = Example::new();
+    example.write("calm", &until_completed(200));
+    for workload in ["lock", "watch"] {
+        let summary =
+            example.json(&format!("run --nodes 5 --workload {workload} --schedule calm --time 1s"), 0);
+        assert_eq!(summary["warnings"], serde_json::json!([]), "{workload}");
+    }
+}
+
+#[test]
+fn postgres_finds_the_accounts_in_a_collation_that_ignores_punctuation() {
+    let Some(example) = Example::needing("postgres") else { return };
+    example.run("system init pg --from postgres").exits(0);
+    example.edit("pg/system.toml", "\"--no-locale\"", "\"--no-locale\", \"--encoding=UTF8\"");
+    let table = "create collation words (provider = icu, locale = 'en-u-ka-shifted'); \
+                 create table ordeal (k text collate words";
+    example.edit("pg/system.toml", "create table ordeal (k text", table);
+    example.write("calm", &until_completed(50));
+    example.run("run --system pg --workload bank --clients 3 --schedule calm --time 1s").exits(0);
 }

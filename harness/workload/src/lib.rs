@@ -14,6 +14,7 @@ pub mod commands;
 mod counter;
 mod final_reads;
 mod ids;
+mod integers;
 mod jobs;
 mod journal;
 mod key_value;

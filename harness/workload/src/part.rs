@@ -13,6 +13,7 @@ use ordeal_plan::{Mix, Options, Settings};
 use ordeal_system::op::{Client, Completion, DEPTH_MAX, Op, is_storable};
 use ordeal_system::{ClientSetup, RoundRobin, Routing, System};
 
+use super::integers::Integers;
 use super::journal::Journal;
 use super::registry::Entry;
 use super::{Context, Generator, Members, Setup};
@@ -28,6 +29,7 @@ pub struct Part {
     pub(super) members: Members,
     pub(super) read_level: ordeal_client::wire::ReadLevel,
     pub(super) journal: Journal,
+    pub(super) integers: Integers,
     pub(super) mix: Mix,
     entry: Entry,
     name: Arc<str>,
@@ -64,6 +66,7 @@ impl Part {
         Part {
             read_level: setup.settings.read_level.into(),
             journal: Journal::new(recorder),
+            integers: Integers::of(&entry),
             mix: setup.options.mix(&setup.settings),
             name: entry.workload().name().into(),
             generator: Mutex::new(generator),

@@ -364,6 +364,7 @@ impl Worker {
         let sender =
             Sender { process: self.process, node: None, is_final: self.is_final, is_error_expected: false };
         let id = journal.invoke(sender, op)?;
+        self.part.integers.note_sent(op);
         let mut completion =
             match self.client.invoke(padded.as_ref().unwrap_or(op), Instant::now() + self.timeout) {
                 Completion::Ok(result) => op.accept(Some(result)).map_err(|error| {
@@ -372,10 +373,11 @@ impl Worker {
                 completion => completion,
             };
         padding::compact(op, &mut completion);
-        // A final read counts for the node that was asked. The server that it was redirected to may be deposed, and
-        // could then never be asked again.
+        self.part.integers.restore(&mut completion);
+        // A final read counts for the node that was asked, even if it fails. The server that it was redirected to may
+        // be deposed, and could then never be asked again.
         let asked = self.role.node().filter(|_| self.is_final);
-        let node = asked.or(self.client.node()).filter(|_| completion.is_ok()).map(|node| node.to_string());
+        let node = asked.or(self.client.node().filter(|_| completion.is_ok())).map(|node| node.to_string());
         journal.complete(id, Sender { node: node.as_deref(), ..sender }, op, &completion, None)?;
         self.observers.tally.note(&completion);
         if let Completion::Unknown(_) = completion {

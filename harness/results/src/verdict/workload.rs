@@ -408,7 +408,7 @@ fn examine(
     (anomalies, impact, counts_of_analysis(analysis))
 }
 
-/// Returns a warning if some nodes answered final reads and others none.
+/// Returns a warning if some nodes answered final reads, and others that were asked answered none.
 fn unread_nodes(dir: &RunDir, history: &History) -> anyhow::Result<Option<String>> {
     // The runs of earlier releases read each key from one node.
     if dir.read_workload()?.is_none() {
@@ -417,10 +417,13 @@ fn unread_nodes(dir: &RunDir, history: &History) -> anyhow::Result<Option<String
     let from_ns = histories::final_from_ns(dir);
     let reads = history.operations.iter().filter(|it| it.invoked_ns >= from_ns && it.answer().is_some());
     let read: BTreeSet<&str> = reads.filter_map(|operation| operation.node.as_deref()).collect();
+    // A workload such as `lock` ends with operations that go to any node, and compares no replicas.
+    let unanswered = history.operations.iter().filter(|it| it.invoked_ns >= from_ns && it.answer().is_none());
+    let asked: BTreeSet<&str> = unanswered.filter_map(|operation| operation.node.as_deref()).collect();
     let (mut nodes, roles) =
         (dir.read_plan()?.settings.node_ids(), dir.read_coverage().unwrap_or_default().roles);
     nodes.retain(|node| roles.iter().all(|role| role.serves_clients || !role.nodes.contains(node)));
-    let nodes = nodes.iter().map(ToString::to_string);
+    let nodes = nodes.iter().map(ToString::to_string).filter(|node| asked.contains(node.as_str()));
     let unread = Vec::from_iter(nodes.filter(|node| !read.contains(node.as_str()))).join(", ");
     let is_partial = !read.is_empty() && !unread.is_empty();
     Ok(is_partial

@@ -5,6 +5,7 @@ use ordeal_system::op::{Completion, DEPTH_MAX, Op, is_storable};
 use serde_json::Value;
 
 use super::message;
+use crate::integers::find_lookalike;
 
 /// The errors that mean that an operation did not happen. After any other, it may have.
 const DEFINITE_ERRORS: [(i64, &str); 9] = [
@@ -51,6 +52,10 @@ pub(super) fn check(operation: &Op, body: &str) -> Result<Checked, String> {
         if !operation.result.fits(&value, &operation.value) {
             return Err(format!("`{field}` is not {}", operation.result.description));
         }
+        // Maelstrom fails such a node too, but says that it has lost the integer. Only ids may have any type.
+        if let Some(lookalike) = find_lookalike(&value).filter(|_| expected != "generate") {
+            return Err(format!("`{field}` has {lookalike} in place of an integer"));
+        }
         checked = Checked { completion: Completion::Ok(value), text: Some(json.to_owned()) };
     }
     extra.map_or(Ok(checked), |name| Err(format!("it has the unknown key `{name}`")))
@@ -93,6 +98,7 @@ mod tests {
             (&txn, "'type':'txn_ok','txn':[['r',1,7],['append',2,3]]", "`txn` is not"),
             (&txn, "'type':'txn_ok','txn':[['r',1,null],['append',2,4]]", "`txn` is not"),
             (&txn, "'type':'txn_ok','txn':[['r',1,null]]", "`txn` is not"),
+            (&txn, "'type':'txn_ok','txn':[['r',1,['7']],['append',2,3]]", "`txn` has \"7\" in place"),
             (&txn, "'type':'error','code':30,'anything':1", "failed"),
             (&txn, "'type':'error','code':13", "unknown"),
             (&txn, "'type':'error','code':1000", "unknown"),
