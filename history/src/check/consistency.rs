@@ -6,8 +6,10 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Consistency {
-    /// Reads may be stale. No acknowledged write is missing at the end, replicas converge, and no refused,
-    /// phantom or duplicated write appears.
+    /// Reads may be stale, and any write may be lost, as after a failover to an asynchronous replica. Replicas
+    /// converge, and no refused, phantom or duplicated write appears.
+    Convergent = -2,
+    /// No acknowledged write is missing at the end.
     Acknowledged = -1,
     /// A write that was read is not missing at the end either, even if it was never acknowledged.
     Durable = 0,
@@ -19,8 +21,8 @@ pub enum Consistency {
 
 impl Consistency {
     /// All promises, from the weakest to the strongest.
-    pub(crate) const ALL: [Consistency; 4] =
-        [Self::Acknowledged, Self::Durable, Self::Sequential, Self::Linearizable];
+    pub(crate) const ALL: [Consistency; 5] =
+        [Self::Convergent, Self::Acknowledged, Self::Durable, Self::Sequential, Self::Linearizable];
 
     /// Returns what a verdict calls a history that keeps the promise.
     pub(super) fn adjective(self) -> String {
@@ -34,6 +36,7 @@ impl Consistency {
 impl fmt::Display for Consistency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
+            Consistency::Convergent => "convergent",
             Consistency::Acknowledged => "acknowledged",
             Consistency::Durable => "durable",
             Consistency::Sequential => "sequential",

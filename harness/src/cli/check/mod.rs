@@ -99,6 +99,7 @@ Consistency models (-c), for key-value, set, counter, queue and log histories:
   sequential                durable, and one order that keeps each client's order
   durable                   no write that was acknowledged or read is lost
   acknowledged              reads may be stale, but no acknowledged write is lost
+  convergent                writes may be lost, but replicas agree in the end
 
 Exit codes: 0 valid, 10 invalid, 15 an availability requirement is not met, 11 unknown, 3 a file is missing or \
 damaged, 2 a flag is wrong or a key does not occur, 13 your own model or checker failed. For several files, the first of \

@@ -135,7 +135,9 @@ impl Default for ConsistencyModel {
 impl From<Consistency> for ConsistencyModel {
     fn from(consistency: Consistency) -> Self {
         let (level, order) = match consistency {
-            Consistency::Acknowledged | Consistency::Durable => (Level::ReadCommitted, Order::Data),
+            Consistency::Convergent | Consistency::Acknowledged | Consistency::Durable => {
+                (Level::ReadCommitted, Order::Data)
+            }
             Consistency::Sequential => (Level::Serializable, Order::Process),
             Consistency::Linearizable => (Level::Serializable, Order::Realtime),
         };

@@ -99,7 +99,10 @@ impl Rules for Bounds {
         if promise >= Consistency::Durable && is_end_known {
             counter.check_read_adds(&binding, bounds, finals.noun(), findings);
         }
-        let plausible = Vec::from_iter(binding.iter().filter(|(read, value)| bounds(read).contains(value)));
+        // Replicas that may lose adds must still agree.
+        let may_lose = promise == Consistency::Convergent;
+        let plausible =
+            Vec::from_iter(binding.iter().filter(|(read, value)| may_lose || bounds(read).contains(value)));
         for (read, value) in &plausible {
             let mut earlier = plausible.iter().filter(|(other, _)| other.precedes(read));
             if let Some((other, seen)) =

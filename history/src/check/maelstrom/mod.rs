@@ -35,7 +35,7 @@ pub use set::SetStatistics;
 
 use self::keyed::Keyed;
 use super::report::{Counts, Verdict};
-use super::{Analysis, Budget, CheckError, Interim, Pipeline};
+use super::{Analysis, Budget, CheckError, Consistency, Interim, Pipeline};
 use crate::display::{Excerpts, Status, counted, is_or_are, moment};
 use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
@@ -84,6 +84,16 @@ const WARNING_TIME_MAX: Duration = Duration::from_secs(2);
 /// The characters of a value that a sentence shows.
 const VALUE_CHARS: usize = 60;
 const NO_FINAL_READ: &str = "no final read succeeded, so convergence was not checked";
+/// The anomalies that a lost write causes. A log that has lost its end gives those offsets to other messages.
+const LOSSES: [&str; 7] = [
+    "lost element",
+    "resurrected element",
+    "lost add",
+    "lost message",
+    "conflicting offset",
+    "skipped message",
+    "reordered append",
+];
 
 /// Checks a history of one of the models in this module.
 pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks), CheckError> {
@@ -110,6 +120,7 @@ fn apply_rules(
     // An earlier attempt may have misread the file.
     pipeline.interim.set(None);
     let mut findings = Findings { interim: pipeline.interim.clone(), ..Findings::default() };
+    findings.permits_losses = pipeline.consistency() == Some(Consistency::Convergent);
     let mut counts = Counts::default();
     let (mut nodes, mut keys) = (FxHashSet::default(), BTreeSet::new());
     // For each node, a final read that failed, or `None` once one has succeeded.
@@ -270,14 +281,19 @@ struct Findings {
     violations: Vec<Violation>,
     strict: Vec<Violation>,
     permitted: BTreeMap<&'static str, usize>,
+    /// Whether the promise allows the anomalies in [`LOSSES`].
+    permits_losses: bool,
     /// The key of the object that is being checked, which sentences name.
     key: Option<Rc<str>>,
     interim: Interim,
 }
 
 impl Findings {
-    /// Records an anomaly that fails the history.
+    /// Records an anomaly that fails the history, unless it is a loss that the promise allows.
     fn violation(&mut self, kind: &'static str, operations: &[&Witness], sentence: impl FnOnce() -> String) {
+        if self.permits_losses && LOSSES.contains(&kind) {
+            return self.permit(kind, 1);
+        }
         record(&mut self.violations, kind, operations, || {
             let sentence = on_key(self.key.as_deref(), sentence());
             self.interim.set(Some(format!("invalid: {kind}: {sentence}")));

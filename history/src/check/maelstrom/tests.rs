@@ -184,3 +184,48 @@ fn isolation_anomalies_that_elle_misses_are_warnings() {
     check("rw-register read-uncommitted", &[(&cycle, "strict: G0")]);
     check("rw-register read-committed", &[(&cycle, "invalid")]);
 }
+
+#[test]
+fn convergent_objects_may_lose_writes_but_must_agree() {
+    let (n1, n2) = ("'node':'n1'", "'node':'n2'");
+    for (model, writes, [one, other], phantom) in [
+        ("set-full", "ok add 1 1; ok add 2 2; ok add 3 3", ["[2]", "[2,3]"], "[2,9]"),
+        ("counter-bounds", "ok add 1 1; ok add 2 2; ok add 4 4", ["2", "6"], "9"),
+        ("log", "ok append 1 {'offset':0}; ok append 2 {'offset':0}", ["[[0,2]]", "[[0,1]]"], "[[0,9]]"),
+    ] {
+        let kinds = |promise: &str, second: &str| {
+            let script = format!("{writes}; final read null {one} {n1}; final read null {second} {n2}");
+            let analysis = analysis(&format!("{model} {promise}"), &script, Strictness::Standard);
+            assert_ne!(analysis.verdict, crate::Verdict::Unknown, "{}", analysis.sentence);
+            Vec::from_iter(analysis.violations.iter().map(|violation| violation.kind))
+        };
+        assert!(kinds("acknowledged", one)[0].starts_with("lost"), "{model}");
+        assert_eq!(kinds("convergent", one), [""; 0], "{model}");
+        assert_eq!(kinds("convergent", other), ["divergent replicas"], "{model}");
+        assert!(kinds("convergent", phantom).iter().any(|kind| *kind != "divergent replicas"), "{model}");
+    }
+}
+
+#[test]
+fn a_torn_last_line_hides_no_violation_and_earns_no_pass() {
+    let entry =
+        |kind: &str, id: &str| format!(r#"{{"process":0,"type":"{kind}","f":"generate","value":{id}}}"#);
+    let last = r#"{"process":1,"type":"invoke","f":"generate","value":[-1.5e-3,true,"é\u00e9"]}"#.as_bytes();
+    for (second, expected) in [("1", crate::Verdict::Invalid), ("2", crate::Verdict::Unknown)] {
+        let whole = [entry("invoke", "null"), entry("ok", "1"), entry("invoke", "null"), entry("ok", second)];
+        let verdict = |tail: &[u8]| {
+            let mut file = tempfile::NamedTempFile::new().unwrap();
+            file.write_all(&[whole.join("\n").as_bytes(), b"\n", tail].concat()).unwrap();
+            let pipeline = Pipeline::new(Input::new(file.path(), None), "unique-ids".parse().ok()).unwrap();
+            match pipeline.run(&|_| {}).ok()? {
+                Checked::Other(analysis) => Some(analysis.verdict),
+                Checked::Keys(.., report) => Some(report.verdict),
+            }
+        };
+        for length in 1..last.len() {
+            assert_eq!(verdict(&last[..length]), Some(expected), "{length}");
+            assert_eq!(verdict(&[&last[..length], &[0; 40]].concat()), Some(expected), "{length}");
+            assert_eq!(verdict(&[&last[..length], b"\n"].concat()), None, "a line that has ended is damaged");
+        }
+    }
+}

@@ -65,6 +65,13 @@ impl Findings {
         *self.permitted.entry(kind).or_default() += 1;
     }
 
+    /// Counts the lost writes as permitted.
+    pub(super) fn permit_losses(&mut self) {
+        if let Some(lost) = self.violations.remove(&Kind::LostWrite) {
+            self.permitted.insert(lost.kind, lost.count);
+        }
+    }
+
     pub(super) fn has_violations(&self) -> bool {
         !self.violations.is_empty()
     }

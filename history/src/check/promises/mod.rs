@@ -1,9 +1,10 @@
 //! Checks key-value histories against consistency models that are weaker than linearizability.
 //!
-//! A system that serves stale reads still makes a *promise*: that it loses no acknowledged write
-//! (`acknowledged`), nor any write that was read (`durable`), or also that all clients see one order of the
-//! operations (`sequential`). docs/checking.md has the definitions. An ordinary read that misses a write may just
-//! be stale, so the check relies on *final reads*, which show the state after the system has healed.
+//! A system that serves stale reads still makes a *promise*: that its replicas converge (`convergent`), that it
+//! loses no acknowledged write (`acknowledged`), nor any write that was read (`durable`), or also that all clients
+//! see one order of the operations (`sequential`). docs/checking.md has the definitions. An ordinary read that
+//! misses a write may just be stale, so the check relies on *final reads*, which show the state after the system
+//! has healed.
 //!
 //! [`key`] extracts the changes of each key (*updates*) and the values that were found in it (*observations*).
 //! [`durable`] applies rules to them that need no search. Where the rules can miss a loss, [`write_order`]
@@ -78,6 +79,12 @@ pub(super) fn check(
 
     // Apply the rules to each key.
     let checked_keys = checker.apply_rules(final_reads);
+
+    // The other stages look only for losses and for an order, which this promise does not cover.
+    if promise == Consistency::Convergent {
+        checker.findings.permit_losses();
+        return checker.conclude();
+    }
 
     // Search each key for the losses that the rules can miss.
     if !checker.findings.has_violations()

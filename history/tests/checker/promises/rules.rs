@@ -21,6 +21,21 @@ fn assert_outcomes(promise: Consistency, cases: &[(&str, &str)]) {
 }
 
 #[test]
+fn convergent_replicas_may_lose_writes_and_do_nothing_else() {
+    assert_outcomes(
+        Consistency::Convergent,
+        &[
+            ("valid", "c1 0-1 write a; c1 2-3 write b; c2 100-101 read a"),
+            ("valid", "c1 0-1 append a,; c1 2-3 append b,; c2 100-101 read b,"),
+            ("valid", "c1 0-1 write a; c1 2-5 cas a b; c2 3-6 cas a c; c2 100-101 read c"),
+            ("phantom", "c1 0-1 write a; c1 2-3 write b; c2 4-5 read c; c2 100-101 read a"),
+            ("duplicate append", "c1 0-1 append a,; c1 2-3 append b,; c2 100-101 read b,b,"),
+            ("unknown", "c1 0-1 write a; c2 2-3 read a"),
+        ],
+    );
+}
+
+#[test]
 fn no_acknowledged_update_may_be_missing_at_the_end() {
     assert_outcomes(
         Consistency::Durable,
