@@ -49,6 +49,42 @@ fn nats_keeps_its_log_through_a_kill_but_not_through_a_power_loss() {
 }
 
 #[test]
+fn a_preset_is_held_only_to_what_its_server_promises() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    if !require(&[Need::SimulatedDisks]) {
+        return;
+    }
+    let setting = |flags: &str, name: &str| {
+        let plan = example.run(&format!("run --dry-run --seed 1 --system {flags}")).exits(0).stdout;
+        plan.lines().find_map(|line| line.strip_prefix(&format!("set {name} "))).expect(name).to_owned()
+    };
+    for (flags, promise) in [
+        ("redis", "convergent"),
+        ("redis --nodes 1", "linearizable"),
+        ("redis --consistency-models durable", "durable"),
+        ("zookeeper", "sequential"),
+    ] {
+        assert_eq!(setting(flags, "consistency-models"), promise, "{flags}");
+    }
+    for (flags, has_power) in
+        [("nats", false), ("nats --faults all,power", true), ("nats --set sync=always", true)]
+    {
+        assert_eq!(setting(flags, "faults").contains("power"), has_power, "{flags}");
+    }
+}
+
+/// Sentinel takes up to 18 s to demote the old master, which acknowledges writes while it is cut off.
+#[test]
+#[ignore = "long"]
+fn a_failover_of_redis_loses_writes_and_ends_with_one_leader() {
+    let Some(example) = Example::needing("redis") else { return };
+    example.write("faults", "set strategy aimed\n0.5 on answer 20: partition isolate n1 for 5\n");
+    let summary = example.json("run --system redis --schedule faults --time 6s --clients 9 --rate 100", 0);
+    assert_eq!(summary["warnings"], serde_json::json!([]));
+    example.run("check latest --consistency-models acknowledged").exits(10);
+}
+
+#[test]
 fn the_example_answers_its_workloads() {
     let Some(example) = Example::needing("system.toml") else { return };
     example.run("system check system.toml").exits(0);
@@ -108,6 +144,7 @@ fn mistakes_in_the_file_and_the_flags_are_named() {
         ("[ready]", "[actions]\nflush.http = \"/{{ revision }}\"\n[ready]", "revision"),
         ("\"mixed\"", "\"mixt\"", "mixt"),
         ("rate =", "rat =", "rat"),
+        ("workloads", "opt_in_faults = [\"powr\"]\nworkloads", "powr"),
         ("^listening", "(", "regular expression"),
         ("client = 4000", "http = 4000", "`client`"),
         ("[\"python3\", \"--version\"]", "\"python3 --version\"", "list"),

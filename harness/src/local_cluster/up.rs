@@ -291,7 +291,8 @@ fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> 
         args.dir.display()
     );
     if is_new && args.nodes.is_none() {
-        let nodes = system.defaults()?["nodes"].parse().ok().filter(|nodes| (1..=NODES_MAX).contains(nodes));
+        let nodes =
+            system.defaults(None)?["nodes"].parse().ok().filter(|nodes| (1..=NODES_MAX).contains(nodes));
         args.nodes = Some(nodes.with_context(|| format!("[defaults]: `nodes` must be 1 to {NODES_MAX}"))?);
     }
     args.nodes.iter().try_for_each(|&nodes| system.check_size(nodes))?;

@@ -73,13 +73,13 @@ impl FileAdapter {
         let mut system = ExternalSystem::load(name, set).map_err(Self::failure)?;
         if let Some(seed) = seed {
             // An error in the defaults is reported below.
-            let speed = speed.or_else(|| read_defaults(&system).ok()?.speed).unwrap_or_default();
+            let speed = speed.or_else(|| read_defaults(&system, None).ok()?.speed).unwrap_or_default();
             let drawn = draw_parameters(&system, set, seed, speed);
             system.assign(name, &drawn).map_err(Self::failure)?;
             set.splice(..0, drawn);
         }
         upgrade_from.iter().try_for_each(|old| system.upgrade_from(name, set, old)).map_err(Self::failure)?;
-        let defaults = registry::register_file(&system).and_then(|()| read_defaults(&system));
+        let defaults = registry::register_file(&system).and_then(|()| read_defaults(&system, None));
         let defaults = defaults.context(name.to_owned()).map_err(Failure::of(Cause::BadInput))?;
         Ok(FileAdapter { summary: system.summary(), system: Arc::new(system), defaults })
     }
@@ -110,9 +110,11 @@ impl FileAdapter {
     /// Returns why the system does not get faults of a kind.
     fn refusal(&self, kind: FaultKind, wanted: FaultSelection, options: &Options) -> Option<String> {
         let declared: KindSet = self.summary.faults.iter().filter_map(|name| FaultKind::find(name)).collect();
-        let is_declared = declared.families().contains(&kind);
+        let is_opt_in = self.summary.opt_in_faults.iter().any(|name| name == kind.name());
+        let is_declared = is_opt_in || declared.families().contains(&kind);
         let reason = match kind {
             _ if kind.is_of_groups() => "built-in store only",
+            _ if is_opt_in && !wanted.names_family(kind) => "only if named in --faults",
             _ if kind.is_change() && !is_declared => "not in the system file's [admin] or `faults`",
             FaultKind::Members if !options.runs_episodes() => {
                 "only the episode `reconfigure` changes these members"
@@ -174,8 +176,8 @@ impl Adapter for FileAdapter {
     }
 
     fn complete(&self, mut options: Options) -> anyhow::Result<Options> {
-        let (SystemSummary { name: system, workloads, .. }, mut defaults) =
-            (&self.summary, self.defaults.clone());
+        let SystemSummary { name: system, workloads, .. } = &self.summary;
+        let mut defaults = read_defaults(&self.system, options.nodes)?;
         let promised = std::mem::take(&mut defaults.consistency_models);
         options.infer_workload();
         let mut options = options.over(defaults);
@@ -253,9 +255,9 @@ fn draw_parameters(system: &ExternalSystem, pinned: &[String], seed: u64, speed:
     vary.into_iter().filter_map(draw).collect()
 }
 
-fn read_defaults(system: &ExternalSystem) -> anyhow::Result<Options> {
+fn read_defaults(system: &ExternalSystem, nodes: Option<u32>) -> anyhow::Result<Options> {
     let hint = format!("hint: it takes these flags of `ordeal run`: {}", DEFAULT_FLAGS.join(", "));
-    system.defaults()?.into_iter().try_fold(Options::default(), |defaults, (flag, value)| {
+    system.defaults(nodes)?.into_iter().try_fold(Options::default(), |defaults, (flag, value)| {
         ensure!(DEFAULT_FLAGS.contains(&flag.as_str()), "[defaults]: unknown key {flag:?}\n{hint}");
         Ok(defaults
             .over(Options::read(&flag, &value).map_err(|error| anyhow!("[defaults]: {error}\n{hint}"))?))

@@ -46,7 +46,8 @@ impl ExternalSystem {
         note("`snapshot_lag`", self.snapshot_lag().err());
         note("[states]", self.states().err());
         note("`durable_copies`", self.durable_copies().err());
-        note("[defaults]", self.defaults().err());
+        note("`opt_in_faults`", self.opt_in_faults().err());
+        note("[defaults]", self.defaults(None).err());
         errors
     }
 

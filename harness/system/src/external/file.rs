@@ -57,6 +57,8 @@ pub(super) struct SystemFile {
     pub(super) features: Vec<Feature>,
     pub(super) faults: Option<Vec<String>>,
     #[serde(default)]
+    pub(super) opt_in_faults: Vec<String>,
+    #[serde(default)]
     pub(super) canary: Vec<String>,
     pub(super) min_nodes: Option<u32>,
     pub(super) max_nodes: Option<u32>,

@@ -75,6 +75,7 @@ use super::{
     Capabilities, ClientSetup, ClusterAdmin, Feature, Gauge, NodeRole, NodeView, Place, RoundRobin, Routing,
     System, SystemClient,
 };
+use crate::faults::FaultKind;
 use crate::op::Client;
 
 /// The embedded system files, by name.
@@ -136,7 +137,10 @@ pub struct SystemSummary {
     /// The first is the default.
     pub workloads: Vec<String>,
     pub features: Vec<Feature>,
+    /// The fault kinds that it is meant to survive.
     pub faults: Vec<String>,
+    /// Those that a run has only if it names them.
+    pub opt_in_faults: Vec<String>,
     /// Arguments of `ordeal run` with which the run must find a violation. Empty if there is no canary.
     pub canary: Vec<String>,
     pub min_nodes: Option<u32>,
@@ -232,12 +236,18 @@ impl ExternalSystem {
                 .collect()
         };
         let file = &self.file;
+        let opt_in = self.opt_in_faults().unwrap_or_default();
+        let (opt_in_faults, faults) = self
+            .faults()
+            .into_iter()
+            .partition(|name| FaultKind::find(name).is_some_and(|kind| opt_in.contains(&kind.family())));
         SystemSummary {
             name: file.name.clone(),
             description: printable(&file.description),
             workloads: self.workloads(),
             features: file.features.clone(),
-            faults: self.faults(),
+            faults,
+            opt_in_faults,
             canary: file.canary.clone(),
             min_nodes: self.layout.size().or(file.min_nodes),
             max_nodes: self.layout.size().or(file.max_nodes),
@@ -278,6 +288,21 @@ impl ExternalSystem {
         let mut seen = BTreeSet::new();
         kinds.retain(|kind| seen.insert(kind.clone()));
         kinds
+    }
+
+    /// Returns the base kinds in `opt_in_faults`. A template that produces nothing is dropped.
+    fn opt_in_faults(&self) -> anyhow::Result<Vec<FaultKind>> {
+        let mut kinds = Vec::new();
+        for template in &self.file.opt_in_faults {
+            let name = self.scope().render(template)?;
+            if !name.is_empty() {
+                let kind = FaultKind::find(&name).filter(|kind| kind.is_base());
+                kinds.push(kind.with_context(|| {
+                    format!("{name:?} is not a base kind of fault\nhint: name one such as power or clocks")
+                })?);
+            }
+        }
+        Ok(kinds)
     }
 
     /// Returns the workloads that a built-in client has without emulation, or `None` for any other client.
@@ -324,14 +349,21 @@ impl ExternalSystem {
         Ok(self.version.get_or_init(|| printable(line.unwrap_or_default())))
     }
 
-    /// Returns the file's defaults for flags of `ordeal run`, by flag name.
-    pub fn defaults(&self) -> anyhow::Result<BTreeMap<String, String>> {
-        let nodes = self.file.max_nodes.map_or(3, |max| max.min(3)).max(self.file.min_nodes.unwrap_or(1));
-        let mut defaults =
-            BTreeMap::from([("nodes".to_owned(), self.layout.size().unwrap_or(nodes).to_string())]);
+    /// Returns the file's defaults for flags of `ordeal run`, by flag name. They may depend on the number of `nodes`, if
+    /// that is not left to the file.
+    pub fn defaults(&self, nodes: Option<u32>) -> anyhow::Result<BTreeMap<String, String>> {
+        let usual = self.file.max_nodes.map_or(3, |max| max.min(3)).max(self.file.min_nodes.unwrap_or(1));
+        let own = match self.file.defaults.get("nodes") {
+            Some(template) => self.scope().render(&template.0)?,
+            None => self.layout.size().unwrap_or(usual).to_string(),
+        };
+        // The reader of the flags reports a number that is invalid.
+        let node_count = nodes.or(own.parse().ok()).unwrap_or(usual);
+        let scope = self.scope().with("node_count", i64::from(node_count));
+        let mut defaults = BTreeMap::from([("nodes".to_owned(), own)]);
         defaults.extend(self.workloads().first().map(|name| ("workload".to_owned(), name.clone())));
         for (flag, value) in &self.file.defaults {
-            defaults.insert(flag.replace('_', "-"), self.scope().render(&value.0)?);
+            defaults.insert(flag.replace('_', "-"), scope.render(&value.0)?);
         }
         Ok(defaults)
     }
