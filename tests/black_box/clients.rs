@@ -146,7 +146,8 @@ def tamper(op, reply):
     let summary = example.json("run --system . --schedule calm", 10);
     assert_eq!(summary["anomalies"][0]["kind"], "phantom", "{}", summary["anomalies"][0]["kind"]);
     example.run("check latest").exits(10);
-    assert_eq!(example.read("ordeal-runs/latest/history.jsonl").matches(" bytes)").count(), 3);
+    // Both values are recorded in part. The client has shortened the error.
+    assert_eq!(example.read("ordeal-runs/latest/history.jsonl").matches(" bytes)").count(), 2);
 }
 
 #[test]
