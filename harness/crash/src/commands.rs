@@ -1,7 +1,6 @@
 //! Tests shell commands instead of a server: records one, and checks each state with another.
 
 use std::fs::{self, File};
-use std::io::PipeReader;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +25,7 @@ use super::journal::JournalWriter;
 use super::record::{JOURNAL, Recording, with_write_back};
 use super::recover::Recovery;
 use super::shell::{self, DIRS, Exit, Shell, Stage};
+use super::terminal::{self, Terminal};
 use crate::restart::history::History;
 use crate::restart::problem::last_lines;
 use crate::restart::{Recovered, Restart};
@@ -67,7 +67,7 @@ pub(super) struct CommandRunner<'a> {
 
 /// The stdout of a run. It is read before each call is recorded, so that lines and calls keep their order.
 struct Printed {
-    pipe: PipeReader,
+    terminal: Terminal,
     origin: Instant,
     bytes: Vec<u8>,
     /// The time and the end of each line.
@@ -160,8 +160,11 @@ impl<'a> CommandRunner<'a> {
         failing: Option<FailingCall>,
         screen: &Screen,
     ) -> anyhow::Result<Recording> {
-        let (origin, (pipe, stdout), may_fail) = (Instant::now(), shell::pipe()?, failing.is_some());
-        let printed = Arc::new(Mutex::new(Printed { pipe, origin, bytes: Vec::new(), lines: Vec::new() }));
+        let (terminal, stdout) =
+            Terminal::open().context("open a pseudo-terminal for the output of --run")?;
+        let (origin, may_fail) = (Instant::now(), failing.is_some());
+        let printed =
+            Arc::new(Mutex::new(Printed { terminal, origin, bytes: Vec::new(), lines: Vec::new() }));
         let journal = JournalWriter::create(&dir.join(JOURNAL), origin)?;
         let should_stop = || {
             screen.progress(|| format!("recording: {} lines printed", printed.locked().lines.len()));
@@ -256,7 +259,7 @@ impl Printed {
     /// Reads what has been printed, and returns the length of it all.
     fn read(&mut self) -> usize {
         let from = self.bytes.len();
-        shell::read_available(&mut self.pipe, &mut self.bytes);
+        shell::read_available(&mut self.terminal, &mut self.bytes);
         let (ends, now_ns) = ((from + 1..).zip(&self.bytes[from..]), nanos(self.origin.elapsed()));
         self.lines.extend(ends.filter(|(_, byte)| **byte == b'\n').map(|(end, _)| (now_ns, end)));
         self.bytes.len()
@@ -268,7 +271,13 @@ impl Printed {
             self.bytes.push(b'\n');
             self.lines.push((nanos(self.origin.elapsed()), self.bytes.len()));
         }
-        History::of_output(std::mem::take(&mut self.bytes), &self.lines)
+        let mut plain = Vec::new();
+        let mut start = 0;
+        for (_, end) in &mut self.lines {
+            plain.extend(terminal::without_colours(&self.bytes[start..*end]));
+            start = std::mem::replace(end, plain.len());
+        }
+        History::of_output(plain, &self.lines)
     }
 }
 

@@ -44,6 +44,7 @@ mod second;
 mod shell;
 mod stored;
 mod summary;
+mod terminal;
 mod tester;
 mod timeline;
 mod triage;

@@ -16,6 +16,8 @@ use nix::unistd::Pid;
 use ordeal_lab::disk::Disk;
 use ordeal_lab::sandbox::command::Launch;
 
+use super::terminal;
+
 /// The directories of the disk: the working directory, `HOME` and `TMPDIR`.
 pub(super) const DIRS: [&str; 3] = ["work", "home", "tmp"];
 /// These would lead away from the disk.
@@ -46,8 +48,8 @@ pub(super) struct Shell<'a> {
     /// The value of `ORDEAL_HERE`.
     pub(super) here: &'a Path,
     pub(super) stdin: Option<File>,
-    /// Without it, stdout goes to the log like stderr.
-    pub(super) stdout: Option<PipeWriter>,
+    /// A [terminal]. Without it, stdout goes to the log like stderr.
+    pub(super) stdout: Option<File>,
 }
 
 /// The end of a command.
@@ -97,8 +99,9 @@ impl Shell<'_> {
         let [work, home, temporary] = DIRS.map(|name| root.join(name));
         command.args(["-c", "--", self.text]).current_dir(&work);
         command.envs([("PWD", &*work), ("HOME", &home), ("TMPDIR", &temporary), ("ORDEAL_HERE", self.here)]);
-        // A buffered line would be acknowledged late.
-        command.env("PYTHONUNBUFFERED", "1");
+        if self.stdout.is_some() {
+            command.envs(terminal::VARIABLES);
+        }
         UNSET_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
         let launch = Launch {
             disk: Some(disk.socket()),
@@ -108,7 +111,11 @@ impl Shell<'_> {
         };
         let mut command = launch.wrap(&command);
         command.stdin(self.stdin.map_or_else(Stdio::null, Stdio::from)).process_group(0);
-        command.stdout(self.stdout.map_or_else(|| log.try_clone(), Ok)?).stderr(log);
+        match self.stdout {
+            Some(terminal) => command.stdout(terminal),
+            None => command.stdout(log.try_clone()?),
+        };
+        command.stderr(log);
         command.spawn().map(Processes)
     }
 }
@@ -123,13 +130,13 @@ impl Drop for Processes {
 }
 
 /// Creates a pipe whose reader does not block.
-pub(super) fn pipe() -> io::Result<(PipeReader, PipeWriter)> {
+fn pipe() -> io::Result<(PipeReader, PipeWriter)> {
     let (reader, writer) = io::pipe()?;
     fcntl(&reader, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
     Ok((reader, writer))
 }
 
-/// Appends what a pipe holds, and returns whether it has no writer left.
-pub(super) fn read_available(pipe: &mut PipeReader, bytes: &mut Vec<u8>) -> bool {
-    matches!(pipe.take(READ_BYTES_MAX).read_to_end(bytes), Ok(0))
+/// Appends what a pipe or a terminal holds. Returns true for a pipe that has no writer left.
+pub(super) fn read_available(source: &mut impl Read, bytes: &mut Vec<u8>) -> bool {
+    matches!(source.take(READ_BYTES_MAX).read_to_end(bytes), Ok(0))
 }
