@@ -76,7 +76,8 @@ fn a_finding_names_the_mildest_crash_that_shows_it() {
             "os.posix_fallocate(os.open('new', 66), 0, 2); put('new', 0); os.rename('new', 'f'); sync()",
             "ext4",
         ),
-        ("put('new'); os.rename('new', 'f'); sync()", "strict"),
+        ("put('new'); os.rename('new', 'f'); sync()", "ext4"),
+        ("fd = put('new'); os.fsync(fd); os.rename('new', 'f'); os.fsync(fd)", "strict"),
         // A kill keeps the pages of a mapping.
         (
             "view = mmap.mmap(os.open('f', os.O_RDWR), 2); view[:] = data; put('other'); globals()[n] = view",
@@ -90,17 +91,41 @@ fn a_finding_names_the_mildest_crash_that_shows_it() {
     }
 }
 
-/// dpkg starts the write-back of a file like this, and leaves the commit to a later sync.
+/// dpkg starts the write-back of a file like this, waits for it, and leaves the commit to a later sync.
 #[test]
-fn a_commit_of_ext4_includes_the_blocks_of_sync_file_range() {
+fn a_commit_of_ext4_includes_the_blocks_that_sync_file_range_has_waited_for() {
     let Some(example) = example() else { return };
     let check = "for n in $(cat); do grep -x $n f$n || exit; done";
-    for (flags, disk, code) in [(2, "ext4", 0), (0, "ext4", 10), (2, "strict", 10)] {
+    for (flags, disk, code) in [(6, "ext4", 0), (3, "ext4", 10), (0, "ext4", 10), (6, "strict", 10)] {
         let start =
             format!("libc.sync_file_range(put(f'f{{n}}'), ctypes.c_long(0), ctypes.c_long(0), {flags})");
         let run = saving(&example, &format!("assert {start} == 0; sync()"));
         crash_test(&example, [SETUP, &run, check], &format!("--set disk={disk}")).exits(code);
     }
+}
+
+#[test]
+fn acknowledgements_count_although_a_program_buffers_its_output() {
+    let Some(example) = example() else { return };
+    let check = "for n in $(cat); do grep -qx $n log || exit; done";
+    for (sync, code) in [("", 10), ("os.fsync(log); ", 0)] {
+        let script = format!(
+            "import os\nlog = os.open('log', os.O_WRONLY)\n\
+             for n in (1, 2): os.write(log, b'%d\\n' % n); {sync}print(n)\nos.fsync(log)\n"
+        );
+        example.write("save.py", &script);
+        // With `-E`, no variable can turn the buffer off.
+        crash_test(&example, [": > log", "/usr/bin/python3 -ES $ORDEAL_HERE/save.py", check], "").exits(code);
+    }
+}
+
+#[test]
+fn a_check_reads_the_printed_lines_without_what_a_terminal_adds() {
+    let Some(example) = example() else { return };
+    let run = r"seq 30000; printf '\033[1;33m30001\033[m\n' > /dev/stdout; echo 1 > new; sync";
+    let check =
+        r#"cat > in; seq $(wc -l < in) | cmp - in && { ! test -e new || test $(wc -l < in) = 30001; }"#;
+    crash_test(&example, [SETUP, run, check], "").exits(0);
 }
 
 #[test]

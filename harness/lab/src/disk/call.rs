@@ -100,6 +100,10 @@ pub enum Change {
     Flush {
         ino: u64,
     },
+    /// `sync_file_range` waits for the write-back that has started.
+    AwaitFlush {
+        ino: u64,
+    },
 }
 
 /// The arguments of `chmod`, `chown` or `utimensat`.
@@ -256,7 +260,7 @@ impl Paths {
             }
             Change::Sync { ino, .. } | Change::SyncDirectory { ino } => (CallKind::Sync, self.of(tree, *ino)),
             Change::Close { ino } => (CallKind::Close, self.of(tree, *ino)),
-            Change::Flush { ino } => (CallKind::Flush, self.of(tree, *ino)),
+            Change::Flush { ino } | Change::AwaitFlush { ino } => (CallKind::Flush, self.of(tree, *ino)),
             Change::SyncAll => (CallKind::Sync, FilePath::new(EVERYTHING.to_owned())),
         };
         FileCall { kind, path, from }

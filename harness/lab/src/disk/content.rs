@@ -110,12 +110,22 @@ impl Content {
         self.dirty.values().any(|dirty| dirty.is_delayed)
     }
 
+    pub(super) fn has_blocks_in_flight(&self) -> bool {
+        self.dirty.values().any(|dirty| dirty.is_in_flight)
+    }
+
     pub(super) fn write(&mut self, offset: usize, mut bytes: &[u8], stamp: u64) {
         for (index, within) in spans(offset..offset + bytes.len()) {
             let is_new = !self.now.map.contains_key(&index);
             let is_delayed = is_new && !self.reserved.iter().any(|range| range.contains(&index));
             let (end, piece) = (index * BLOCK + within.end, bytes.split_off(..within.len()));
-            let dirty = self.dirty.entry(index).or_insert(Dirty { stamp, end, is_new, is_delayed });
+            let dirty = self.dirty.entry(index).or_insert(Dirty {
+                stamp,
+                end,
+                is_new,
+                is_delayed,
+                is_in_flight: false,
+            });
             (dirty.stamp, dirty.end) = (stamp, dirty.end.max(end));
             if end > self.now.size && (!dirty.is_new || self.zeroed_edge == Some(index)) {
                 self.appends.pop_if(|last| last.stamp == stamp);
@@ -174,13 +184,18 @@ impl Content {
 
     /// Notes a journalled change that is about to be made. Returns a stamp if the journal must commit up to it.
     pub(super) fn add_step(&mut self, stamp: u64, kind: StepKind) -> Option<u64> {
-        let (is_flush, with_tails) =
-            (kind == StepKind::Flush, matches!(kind, StepKind::Flush | StepKind::WriteBack));
+        let with_tails = matches!(kind, StepKind::Flush | StepKind::WriteBack);
         let step = self.take_step(stamp, kind, with_tails);
-        self.steps.push(step);
-        for dirty in self.dirty.values_mut().filter(|dirty| is_flush && dirty.is_delayed) {
-            (dirty.is_new, dirty.is_delayed) = (false, false);
+        for dirty in self.dirty.values_mut() {
+            match step.kind {
+                StepKind::Flush if dirty.is_delayed => {
+                    *dirty = Dirty { is_new: false, is_delayed: false, is_in_flight: true, ..*dirty };
+                }
+                StepKind::Wait => dirty.is_in_flight = false,
+                _ => {}
+            }
         }
+        self.steps.push(step);
         self.reshapes += 1;
         let oldest = (self.steps.len() > STEPS_MAX).then(|| self.steps.remove(0))?;
         let cut = Cut { committed: oldest.stamp, reached: oldest.stamp, possible: oldest.stamp };
@@ -195,7 +210,7 @@ impl Content {
 
     /// A flush also writes the last block, whose tail a truncation has zeroed.
     fn take_step(&mut self, stamp: u64, kind: StepKind, with_tails: bool) -> Step {
-        let in_place = Dirty { stamp, end: 0, is_new: false, is_delayed: false };
+        let in_place = Dirty { stamp, end: 0, is_new: false, is_delayed: false, is_in_flight: false };
         let tails = self.dropped.iter().filter(|_| with_tails).map(|index| (*index, in_place));
         let dirty = tails.chain(self.dirty.iter().map(|(index, dirty)| (*index, *dirty)));
         let written =
@@ -252,7 +267,7 @@ impl Content {
             self.durable.copy(index, &self.now);
             match self.dirty.get_mut(&index) {
                 Some(dirty) if self.now.size.min((index + 1) * BLOCK) > size => {
-                    (dirty.is_new, dirty.is_delayed) = (false, false);
+                    *dirty = Dirty { is_new: false, is_delayed: false, is_in_flight: false, ..*dirty };
                 }
                 _ => _ = self.dirty.remove(&index),
             }

@@ -16,7 +16,7 @@ pub(super) struct Ext4Guarantees {
     committed: BTreeSet<u64>,
     /// Files that have grown, and that would survive as a prefix.
     grown: BTreeSet<u64>,
-    /// Files with unsynced data, and those of them that a rename has flushed.
+    /// Files with unsynced data, and those of them whose size a rename has flushed.
     written: BTreeSet<u64>,
     flushed: BTreeSet<u64>,
     /// Files whose size was set. Another sync commits that, and they then count as flushed.
@@ -62,7 +62,7 @@ impl Ext4Guarantees {
             Change::SetAttributes { ino, .. } | Change::SetExtended { ino, .. } => {
                 self.dirty.insert(*ino);
             }
-            Change::Close { .. } => {}
+            Change::Close { .. } | Change::AwaitFlush { .. } => {}
             Change::Flush { ino } => self.flushed.extend(self.written.get(ino)),
             Change::SyncAll => {
                 *self = Ext4Guarantees { has_discarded: self.has_discarded, ..Self::default() }

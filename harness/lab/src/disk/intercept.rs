@@ -16,6 +16,8 @@ use crate::seccomp::{self, Answer, Condition, Handler, Listener, Notification, R
 
 const FS_IOC_FIEMAP: u32 = 0xC020_660B;
 const RANGE_MODES: u32 = (libc::FALLOC_FL_COLLAPSE_RANGE | libc::FALLOC_FL_INSERT_RANGE).cast_unsigned();
+const RANGE_FLAGS: u32 =
+    libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
 
 /// Returns the rules for the syncs, and for the calls that ext4 supports and FUSE refuses.
 pub(crate) fn rules() -> Vec<Rule> {
@@ -23,10 +25,7 @@ pub(crate) fn rules() -> Vec<Rule> {
     vec![
         Rule { number: libc::SYS_sync, conditions: vec![] },
         Rule { number: libc::SYS_syncfs, conditions: vec![] },
-        Rule {
-            number: libc::SYS_sync_file_range,
-            conditions: vec![Condition::AnyBit(3, libc::SYNC_FILE_RANGE_WRITE)],
-        },
+        Rule { number: libc::SYS_sync_file_range, conditions: vec![Condition::AnyBit(3, RANGE_FLAGS)] },
         Rule { number: libc::SYS_fallocate, conditions: vec![Condition::AnyBit(1, RANGE_MODES)] },
         Rule { number: libc::SYS_ioctl, conditions: vec![is_fiemap] },
     ]
@@ -57,8 +56,10 @@ impl Handler for Device {
             libc::SYS_ioctl => unsupported("the ioctl FIEMAP"),
             libc::SYS_sync_file_range => {
                 let ino = info(call.thread, call.arguments[0], "ino").and_then(|it| it.parse().ok());
-                // The kernel reports any error.
-                ino.into_iter().for_each(|ino| _ = self.state.locked().apply(&Change::Flush { ino }));
+                for change in ino.into_iter().flat_map(|ino| range_changes(ino, call.arguments[3])) {
+                    // The kernel reports any error.
+                    let _ = self.state.locked().apply(&change);
+                }
                 Answer::Continue
             }
             _ => {
@@ -74,6 +75,16 @@ impl Handler for Device {
     fn note_unfiltered(&self) {
         self.state.locked().misses_syncs = true;
     }
+}
+
+/// Returns the steps of a `sync_file_range` with these flags.
+fn range_changes(ino: u64, flags: u64) -> impl Iterator<Item = Change> {
+    let steps = [
+        (libc::SYNC_FILE_RANGE_WAIT_BEFORE, Change::AwaitFlush { ino }),
+        (libc::SYNC_FILE_RANGE_WRITE, Change::Flush { ino }),
+        (libc::SYNC_FILE_RANGE_WAIT_AFTER, Change::AwaitFlush { ino }),
+    ];
+    steps.into_iter().filter(move |(flag, _)| flags & u64::from(*flag) != 0).map(|(_, change)| change)
 }
 
 /// Returns whether a descriptor of a thread is on a simulated disk. Asking the file itself could block.

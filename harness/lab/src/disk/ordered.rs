@@ -1,7 +1,9 @@
 //! The order in which ext4 lets the data and the size of a file reach the disk (`data=ordered`).
 //!
 //! A block that exists on disk is overwritten in place, at any time. A new block needs a journal entry, which comes
-//! after all those that preceded its write. docs/disk-model.md gives the source of each rule.
+//! after all those that preceded its write. Under `dioread_nolock`, the default since Linux 5.6, it needs two: the first
+//! gives it a place and raises the file's size when its write begins, and the second reveals its data when that write has
+//! ended. A commit between them leaves zeros. docs/disk-model.md gives the source of each rule.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,6 +33,8 @@ pub(super) struct Dirty {
     pub(super) is_new: bool,
     /// Whether it still has no place on the disk.
     pub(super) is_delayed: bool,
+    /// Whether a flush has begun its first write, for which nothing has waited.
+    pub(super) is_in_flight: bool,
 }
 
 /// A journalled change of a file, with what was unsynced just before it.
@@ -59,8 +63,11 @@ pub(super) enum StepKind {
     Extend(usize),
     /// Frees blocks. Newer kernels also raise the size on disk to the end of the hole, which is the second field.
     Punch(Range<usize>, usize),
-    /// A rename over another file, the close of one that was emptied, or `sync_file_range`, which the delayed blocks precede.
+    /// A rename over another file, the close of one that was emptied, or `sync_file_range`. It gives the delayed
+    /// blocks their place, and begins to write them.
     Flush,
+    /// `sync_file_range` has waited for the blocks in flight.
+    Wait,
     /// No change, but a moment at which the blocks may have been written.
     WriteBack,
 }
@@ -106,22 +113,27 @@ impl<'a> Replay<'a> {
                 }
             }
             (StepKind::Punch(indexes, _), false) => self.freed.push(indexes.clone()),
-            (StepKind::Extend(_) | StepKind::Flush | StepKind::WriteBack, _) => {}
+            (StepKind::Extend(_) | StepKind::Flush | StepKind::Wait | StepKind::WriteBack, _) => {}
         }
         self.is_past_cut |= step.stamp > self.cut.possible;
     }
 
-    /// Writes blocks in ascending order. The size follows them up to the first that is lost.
+    /// Writes blocks in ascending order. The size follows them up to the first that is lost, or covers the lost ones
+    /// too if their writes had begun before the last commit.
     fn write_back(&mut self, step: &Step, is_kept: bool, survives: &mut Survives<'_>) {
         let (sets_size, mut has_gap) = (is_kept && matches!(step.kind, StepKind::Resize(_)), false);
+        let mut begun_end = 0;
         for (&index, (dirty, block)) in &step.written {
             let is_in_place =
                 self.disk.map.contains_key(&index) && !self.freed.iter().any(|range| range.contains(&index));
             let offset = index * BLOCK;
             let end = step.size.min(if is_in_place { dirty.end } else { offset + BLOCK });
             let extends = end > self.disk.size && !sets_size;
-            let is_forced = is_kept && step.kind == StepKind::Flush && dirty.is_delayed;
-            let may_journal = !self.is_past_cut && dirty.stamp <= self.cut.possible && !(extends && has_gap);
+            let is_placed = is_kept && step.kind == StepKind::Flush && dirty.is_delayed;
+            let is_forced = is_kept && step.kind == StepKind::Wait && dirty.is_in_flight;
+            let is_ordered = extends || (dirty.is_in_flight && !is_in_place);
+            let may_journal =
+                !self.is_past_cut && dirty.stamp <= self.cut.possible && !(is_ordered && has_gap);
             let is_written = if is_in_place && !is_forced {
                 self.overwrite(index, block, survives)
             } else if is_forced || (may_journal && survives(Piece::Data { ino: self.ino, offset })) {
@@ -134,13 +146,16 @@ impl<'a> Replay<'a> {
             };
             // A block that is written in place does not change the size by itself.
             let size = Piece::Size { ino: self.ino };
-            match extends {
-                true if is_forced || (is_written && may_journal && (!is_in_place || survives(size))) => {
-                    self.disk.size = end;
-                }
-                true => has_gap = true,
-                false => {}
+            if extends && (is_placed || (is_written && may_journal && (!is_in_place || survives(size)))) {
+                self.disk.size = end;
             }
+            has_gap |= is_ordered && (!is_written || end > self.disk.size);
+            if extends && !is_in_place && !self.is_past_cut && dirty.stamp <= self.cut.reached {
+                begun_end = end.min(dirty.end);
+            }
+        }
+        if begun_end > self.disk.size && survives(Piece::Size { ino: self.ino }) {
+            self.disk.size = begun_end;
         }
     }
 

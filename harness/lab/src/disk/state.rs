@@ -178,6 +178,7 @@ impl State {
             Change::SyncDirectory { ino } => self.tree.sync_directory(*ino),
             Change::Close { ino } => self.tree.close_replaced(*ino),
             Change::Flush { ino } => self.tree.flush(*ino),
+            Change::AwaitFlush { ino } => self.tree.await_flush(*ino),
             Change::SyncAll => {
                 self.tree.sync_all();
                 Ok(())

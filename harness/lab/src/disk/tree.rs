@@ -225,10 +225,18 @@ impl Tree {
         if std::mem::take(&mut self.file_mut(ino)?.is_replaced) { self.flush(ino) } else { Ok(()) }
     }
 
-    /// Starts to write the new blocks of a file, so that the next commit includes them.
+    /// Starts to write the new blocks of a file. The next commit includes their size, but does not wait for their data.
     pub(super) fn flush(&mut self, ino: u64) -> Result<(), Errno> {
         if self.file(ino)?.has_delayed_blocks() {
             self.add_step(ino, self.journal.stamp(), StepKind::Flush)?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the writes that a flush has started, so that the next commit includes their data.
+    pub(super) fn await_flush(&mut self, ino: u64) -> Result<(), Errno> {
+        if self.file(ino)?.has_blocks_in_flight() {
+            self.add_step(ino, self.journal.stamp(), StepKind::Wait)?;
         }
         Ok(())
     }

@@ -46,16 +46,32 @@ def unnamed(path, data):
     using(".", os.O_TMPFILE | os.O_WRONLY, fill)
 
 
+def commit_after(change):
+    """Commits the journal at once, while the writes that the change has started may still be in flight."""
+    change()
+    using(".", os.O_RDONLY, os.fsync)
+
+
 def draw():
     """Returns a description and a function."""
     path, other = (rng.choice(FILES if rng.random() < 0.9 else DIRS) for _ in range(2))
     directory, offset, length = rng.choice(DIRS), rng.choice(OFFSETS), rng.choice([1, 300, 4096, 5000])
     data, mode, flag = bytes([rng.randrange(1, 256)]) * length, rng.choice([0, 0, 1, 3, 16]), rng.randrange(3)
     write = os.O_WRONLY | os.O_CREAT
+
+    def replace():
+        using(path, write | os.O_TRUNC, lambda fd: os.write(fd, data))
+
+    def save():
+        using(path, write | os.O_APPEND, lambda fd: os.write(fd, data))
+        os.rename(path, other)
+
     calls = [
         (5, "write", lambda: using(path, write, lambda fd: os.pwrite(fd, data, offset))),
         (4, "append", lambda: using(path, write | os.O_APPEND, lambda fd: os.write(fd, data))),
-        (2, "replace", lambda: using(path, write | os.O_TRUNC, lambda fd: os.write(fd, data))),
+        (2, "replace", replace),
+        (1, "replace and fsync directory", lambda: commit_after(replace)),
+        (1, "append, rename and fsync directory", lambda: commit_after(save)),
         (2, "truncate", lambda: using(path, os.O_WRONLY, lambda fd: os.ftruncate(fd, offset))),
         (2, "fallocate", lambda: using(path, write, lambda fd: allocate(fd, mode, offset, length))),
         (3, "fsync", lambda: using(path, os.O_RDONLY, os.fsync)),

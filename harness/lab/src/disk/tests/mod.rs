@@ -77,6 +77,7 @@ fn run(state: &mut State, script: &str) -> Result<(), Errno> {
             "fsync" if state.tree.entries(file()).is_ok() => Change::SyncDirectory { ino: file() },
             "fsync" | "fdatasync" => Change::Sync { ino: file(), data_only: words[0] == "fdatasync" },
             "flush" => Change::Flush { ino: file() },
+            "wait" => Change::AwaitFlush { ino: file() },
             "syncfs" => Change::SyncAll,
             other => panic!("unknown call {other}"),
         };
@@ -209,6 +210,8 @@ fn a_sync_on_ext4_commits_the_journal_only_as_far_as_its_file_needs() {
                 "truncate f 3b; syncfs; write f 0b b; write f 2 c; fsync .",
                 "f=a3 | f=b1a2 | f=a308189c | f=b1a208189c",
             ),
+            // The write-back of new blocks may have begun before the commit, and end after it.
+            ("write f 2 bc; fsync .", "f=aa | f=aa00 | f=aab | f=aab0 | f=aabc"),
             // The size of an append within a block does not wait for its data.
             ("truncate f 3b; syncfs; write f 3b bb; fsync .", "f=a302 | f=a3b2"),
         ],
@@ -216,18 +219,22 @@ fn a_sync_on_ext4_commits_the_journal_only_as_far_as_its_file_needs() {
 }
 
 #[test]
-fn replacing_a_file_on_ext4_flushes_only_blocks_without_a_place() {
+fn replacing_a_file_on_ext4_commits_the_size_of_its_new_blocks_without_their_data() {
     assert_outcomes(
         Ext4,
         &[
-            ("create t; write t 0 n; rename t f; fsync .", "f=n"),
-            ("create t; write t 0 n; rename t f", "f=aa | f=aa t= | f=aa t=n | f=n"),
-            ("create t; write t 0 n; rename t h; fsync .", "f=aa h= | f=aa h=n"),
+            ("create t; write t 0 n; rename t f; fsync .", "f=0 | f=n"),
+            ("create t; write t 0 no; rename t f; fsync .", "f=00 | f=n0 | f=no"),
+            ("create t; write t 0 n; rename t f; fsync f", "f=n"),
+            ("create t; write t 0 n; rename t f", "f=aa | f=aa t= | f=aa t=n | f=0 | f=n"),
+            ("create t; write t 0 n; rename t h; fsync .", "f=aa h= | f=aa h=0 | f=aa h=n"),
             ("create t; allocate t 1; write t 0 n; rename t f; fsync .", "f=0 | f=n"),
             ("write g 0 n; rename g f; fsync .", "f=g | f=n"),
-            ("truncate f 0; write f 0 n; close f; fsync .", "f=n"),
+            ("truncate f 0; write f 0 n; close f; fsync .", "f=0 | f=n"),
             ("truncate f 0; write f 0 n; close f", "f=aa | f= | f=n"),
-            ("create h; write h 0 n; flush h; fsync .", "f=aa h=n"),
+            ("create h; write h 0 n; flush h; fsync .", "f=aa h=0 | f=aa h=n"),
+            ("create h; write h 0 n; flush h; wait h; fsync .", "f=aa h=n"),
+            ("create h; write h 0 n; wait h; flush h; fsync .", "f=aa h=0 | f=aa h=n"),
         ],
     );
 }

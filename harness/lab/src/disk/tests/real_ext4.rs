@@ -21,8 +21,8 @@ use super::super::{Disk, DiskFault, DiskModel, Piece};
 use super::any_outcome;
 
 const CALLS: usize = 50;
-/// The journal commits only on request. Without `dioread_nolock`, a commit waits for the data that it refers to.
-const MOUNT: &str = "mount -o loop,noatime,commit=600,nodioread_nolock";
+/// The kernel's defaults, except that reads change nothing and the journal commits only on request.
+const MOUNT: &str = "mount -o loop,noatime,commit=600";
 const PROBE: &str = "test $(id -u) = 0 && losetup -f && command -v mkfs.ext4 python3";
 
 /// The process that makes the calls in one directory.
