@@ -149,7 +149,7 @@ impl Pipeline {
     ) -> Result<Checked, CheckError> {
         let history = &imported.loaded.history;
         if caveats.omitted.is_empty()
-            && let Some(analysis) = transactions::check_lists(history, self)
+            && let Some(analysis) = transactions::check_lists(history, &caveats, self)
             && (analysis.verdict != Verdict::Unknown || !self.is_strict())
         {
             self.refuse_durable_transactions()?;
@@ -194,9 +194,7 @@ impl Pipeline {
         if self.model != ModelKind::KeyValue {
             operations.iter().try_for_each(|operation| self.require_call(operation.id, &operation.call))?;
         }
-        if self.strictness == Strictness::Strict {
-            maelstrom::observe_errors(&mut imported.loaded.history);
-        }
+        maelstrom::observe_errors(&mut imported.loaded.history, self.strictness);
         Ok((imported, caveats))
     }
 
@@ -367,8 +365,8 @@ impl Pipeline {
 
     /// Returns a warning if a strict check rejects a key-value history.
     fn strict_warning(&self, mut history: History) -> Option<String> {
-        let budget =
-            maelstrom::observe_errors(&mut history).then(|| maelstrom::warning_budget(&self.budget))?;
+        let budget = maelstrom::observe_errors(&mut history, Strictness::Strict)
+            .then(|| maelstrom::warning_budget(&self.budget))?;
         let anomaly = super::check(&history, &budget, &|_| {}).anomalies.into_iter().next()?;
         // The sentence names the kind itself.
         Some(maelstrom::warning("error replies contradict other results", &anomaly.sentence))

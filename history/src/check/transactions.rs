@@ -8,7 +8,7 @@ use crate::display::{Status, counted};
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::jepsen::txn::{MicroOp, key_name, micro_ops};
-use crate::formats::{Form, Format, Imported, Remarks};
+use crate::formats::{Caveats, Form, Format, Imported, Remarks};
 use crate::models::{ModelKind, TxnOp};
 use crate::{Call, History, Verdict};
 
@@ -18,13 +18,14 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<Strin
     let is_own = matches!(pipeline.input.detected_format()?, Format::Ordeal | Format::Binary);
     if is_own && pipeline.model != ModelKind::Txn && pipeline.input.initial.is_none() {
         let (Imported { loaded, faults, .. }, caveats) = pipeline.input.load()?;
-        let txns = Transactions::from_history(&loaded.history)?;
+        let txns = of_history(&loaded.history, &caveats, pipeline)?;
         let analysis = analyze(&txns, observed::in_history(&loaded.history), &pipeline.after(started))?;
         return Ok((analysis, Remarks { faults, warnings: loaded.warnings, caveats }, Vec::new()));
     }
     let mut feeder = Feeder {
         txns: Transactions::default(),
         model: &pipeline.model,
+        final_from_ns: pipeline.final_from_ns,
         elements: Vec::new(),
         is_observed: false,
         early_read: None,
@@ -54,13 +55,13 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<Strin
 }
 
 /// Decides a key-value history that consists of list-append transactions, which are too hard for the search.
-pub(super) fn check_lists(history: &History, pipeline: &Pipeline) -> Option<Analysis> {
+pub(super) fn check_lists(history: &History, caveats: &Caveats, pipeline: &Pipeline) -> Option<Analysis> {
     let mut has_append = false;
     for operation in &history.operations {
         let Call::Txn(txn) = &operation.call else { return None };
         has_append |= txn.then.iter().any(|op| matches!(op, TxnOp::Append(..)));
     }
-    let txns = has_append.then(|| Transactions::from_history(history).ok())??;
+    let txns = has_append.then(|| of_history(history, caveats, pipeline).ok())??;
     analyze(&txns, observed::in_history(history), pipeline).ok()
 }
 
@@ -68,6 +69,13 @@ impl From<InputError> for CheckError {
     fn from(error: InputError) -> Self {
         CheckError::Mismatch(error.to_string())
     }
+}
+
+fn of_history(history: &History, caveats: &Caveats, pipeline: &Pipeline) -> Result<Transactions, InputError> {
+    Transactions::with_final_reads(history, |operation| match pipeline.final_from_ns {
+        Some(from_ns) => operation.invoked_ns >= from_ns,
+        None => caveats.final_times.binary_search(&operation.invoked_ns).is_ok(),
+    })
 }
 
 fn analyze(txns: &Transactions, is_observed: bool, pipeline: &Pipeline) -> Result<Analysis, InputError> {
@@ -110,6 +118,7 @@ fn check_isolation(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis,
 struct Feeder<'a> {
     txns: Transactions,
     model: &'a ModelKind,
+    final_from_ns: Option<u64>,
     elements: Vec<Atom>,
     /// Whether a committed transaction has read anything.
     is_observed: bool,
@@ -131,6 +140,10 @@ impl Feeder<'_> {
         let process = (!op.process.is_nil()).then(|| atom(&mut self.txns, &op.process));
         let completed = op.returned_ns.unwrap_or(u64::MAX);
         self.txns.begin(Header { id: op.id, process, status, invoked: op.invoked_ns, completed });
+        let is_late = self.final_from_ns.is_some_and(|from_ns| op.invoked_ns >= Some(from_ns));
+        if op.final_mark.unwrap_or(is_late) {
+            self.txns.mark_final(op.node().as_deref());
+        }
         micro_ops(op)?.try_for_each(|micro| self.add_micro_op(op, micro?))
     }
 

@@ -429,6 +429,23 @@ fn banks() {
         ],
     );
     expect(
+        "bank-total",
+        &format!("{open} transfer {{'from':'a','to':'b','amount':3}};"),
+        &[
+            ("read -> {'a':7,'b':3} @n1", "valid"),
+            ("read -> {'a':10,'b':0}", "valid"),
+            ("read -> {'a':10,'b':0} @n1", "lost transfer"),
+            ("read -> {'a':10,'b':0} @n1; read -> {'a':7,'b':3} @n1", "valid"),
+            ("read -> {'a':7,'b':3} @n1; read -> {'a':10,'b':0} @n2", "lost transfer"),
+            ("read -> {'a':7,'b':3}; read fail @n1", "unknown"),
+            ("p1 transfer {'from':'a','to':'b','amount':2} info; read -> {'a':7,'b':3} @n1", "valid"),
+            ("p1 transfer {'from':'a','to':'b','amount':2} info; read -> {'a':5,'b':5} @n1", "valid"),
+            ("p1 transfer {'from':'a','to':'b','amount':2} info; read -> {'a':8,'b':2} @n1", "lost transfer"),
+            ("transfer {'from':'b','to':'a','amount':3} fail; read -> {'a':10,'b':0} @n1", "lost transfer"),
+            ("p1 read @n1 ...; transfer {'from':'b','to':'a','amount':1}; p1 -> {'a':7,'b':3}", "valid"),
+        ],
+    );
+    expect(
         "bank-total durable",
         open,
         &[

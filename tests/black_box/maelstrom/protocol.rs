@@ -110,7 +110,7 @@ fn what_maelstrom_does_not_check_is_a_warning_unless_strict() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.python(
         "elements = []\n@node.handler\nasync def add(request):\n    elements.append(request['element'])\n\
-         @node.handler\nasync def read(_):\n    return {'value': elements + [-1]}",
+         @node.handler\nasync def read(_):\n    return {'value': elements + elements}",
     );
     let lenient = fixture.test("-w g-set --rate 50").exits(0);
     assert!((lenient.stdout + &lenient.stderr).contains("--strict"));

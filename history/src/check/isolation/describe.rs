@@ -34,6 +34,7 @@ fn involved(finding: Finding) -> Vec<OpIndex> {
         Finding::Duplicate { read, write }
         | Finding::Aborted { read, write }
         | Finding::Intermediate { read, write }
+        | Finding::LostWrite { read, write }
         | Finding::Future { read, write } => vec![read, write],
         Finding::DirtyUpdate { read, aborted, write } => vec![read, write, aborted],
         Finding::Internal { read, earlier } => vec![read, earlier],
@@ -119,6 +120,9 @@ impl Example<'_> {
             }
             Finding::LostUpdate { reads } => {
                 format!("as did {}, and both then wrote that key and committed", id(reads[1]))
+            }
+            Finding::LostWrite { write, .. } => {
+                format!("in a final read, although {} had committed {} to that key", id(write), value(write))
             }
         }
     }

@@ -39,6 +39,7 @@ pub(super) enum Finding {
     Diverged { reads: [OpIndex; 2], position: usize },
     Reordered { read: OpIndex, writes: [OpIndex; 2] },
     LostUpdate { reads: [OpIndex; 2] },
+    LostWrite { read: OpIndex, write: OpIndex },
 }
 
 impl Finding {
@@ -53,6 +54,7 @@ impl Finding {
             Finding::Internal { .. } => Kind::Internal,
             Finding::Diverged { .. } | Finding::Reordered { .. } => Kind::IncompatibleOrder,
             Finding::LostUpdate { .. } => Kind::LostUpdate,
+            Finding::LostWrite { .. } => Kind::LostWrite,
         }
     }
 }
@@ -129,7 +131,10 @@ fn index_writes(
     Ok(writes)
 }
 
-fn by_transaction<'a>(txns: &'a Transactions, ops: &'a [OpIndex]) -> impl Iterator<Item = &'a [OpIndex]> {
+pub(super) fn by_transaction<'a>(
+    txns: &'a Transactions,
+    ops: &'a [OpIndex],
+) -> impl Iterator<Item = &'a [OpIndex]> {
     ops.chunk_by(|&one, &other| txns.op(one).txn == txns.op(other).txn)
 }
 

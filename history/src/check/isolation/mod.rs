@@ -5,6 +5,7 @@
 //! 3. `visibility` looks for fractured reads, at the levels that allow some cycles but not these.
 //! 4. If no cycle is prohibited, `version_order` orders the writes whose order no read revealed. A valid verdict
 //!    therefore means that an execution exists, not merely that no anomaly was found.
+//! 5. `loss` looks for committed writes that the final reads lack, at the levels that allow stale reads.
 //!
 //! ```
 //! use ordeal_history::Budget;
@@ -27,6 +28,7 @@ mod cycles;
 mod describe;
 mod graph;
 mod infer;
+mod loss;
 mod model;
 mod recorded;
 mod report;
@@ -44,7 +46,7 @@ pub use transactions::{Atom, Header, InputError, Status, Transactions};
 use self::cycles::Cycle;
 use self::describe::Describer;
 use self::graph::{Label, Projection};
-use self::infer::Inferred;
+use self::infer::{Finding, Inferred};
 use self::model::{Class, Kind, Level, Order};
 use self::transactions::{SIZE_MAX, index};
 use self::version_order::Solution;
@@ -90,6 +92,12 @@ pub(super) fn check_with(
             Strictness::Maelstrom => Ok(checker.maelstrom_examples(model)),
             Strictness::Standard | Strictness::Strict => checker.violations(model, &budget),
         };
+        let lost = lost_writes(txns, model, strictness);
+        let result = match result {
+            _ if lost.is_empty() => result,
+            Ok(violations) => Ok([violations, lost].concat()),
+            Err(_) => Ok(lost),
+        };
         match result {
             Ok(violations) => {
                 violated.extend((!violations.is_empty()).then_some(model));
@@ -133,6 +141,11 @@ struct Example {
 }
 
 impl Example {
+    fn of_finding(txns: &Transactions, finding: Finding) -> Self {
+        let anomaly = Describer(txns).finding(finding);
+        Example { kind: finding.kind(), anomaly, read_only: 0, is_regression: false }
+    }
+
     fn of_cycle(txns: &Transactions, cycle: &Cycle) -> Self {
         let edges = &cycle.edges;
         let writes = |txn| txns.ops_of(txn).any(|op| txns.op(op).written().is_some());
@@ -164,6 +177,18 @@ impl Example {
         };
         model.prohibits(self.kind) || is_special_case
     }
+}
+
+/// Returns the lost writes that no cycle would show. Maelstrom does not ask that replicas converge.
+fn lost_writes(txns: &Transactions, model: ConsistencyModel, strictness: Strictness) -> Vec<Example> {
+    if model.prohibits_stale_reads() {
+        return Vec::new();
+    }
+    let rules = loss::Rules {
+        writes_follow_reads: model.prohibited_cycles() >= Class::G1c,
+        allows_divergence: strictness == Strictness::Maelstrom,
+    };
+    loss::find(txns, rules).into_iter().map(|finding| Example::of_finding(txns, finding)).collect()
 }
 
 fn names(examples: &[Example]) -> Vec<String> {
@@ -203,12 +228,7 @@ impl<'a> Checker<'a> {
         let cycles = cycles::find(&inferred.graph, index(txns.headers.len()), order, decide_g_single);
         let findings = inferred.findings.values().flatten();
         let observed = findings
-            .map(|&finding| Example {
-                kind: finding.kind(),
-                anomaly: Describer(txns).finding(finding),
-                read_only: 0,
-                is_regression: false,
-            })
+            .map(|&finding| Example::of_finding(txns, finding))
             .chain(cycles.iter().map(|cycle| Example::of_cycle(txns, cycle)))
             .collect();
         Ok(Checker { txns, inferred, observed })

@@ -35,10 +35,9 @@ impl ConsistencyModel {
         self.object
     }
 
-    /// Returns whether a transaction must see the writes that were acknowledged before it began. Otherwise a write that
-    /// is lost can pass for one that a later transaction has not seen yet.
-    #[must_use]
-    pub fn detects_lost_writes(self) -> bool {
+    /// Whether a transaction must see the writes that were acknowledged before it began, so that a lost write closes a
+    /// cycle.
+    pub(super) fn prohibits_stale_reads(self) -> bool {
         self.prohibits(Kind::Cycle(Class::GSingle, Order::Realtime))
     }
 
@@ -51,7 +50,7 @@ impl ConsistencyModel {
     pub(super) fn prohibits(self, kind: Kind) -> bool {
         use Level::*;
         match kind {
-            Kind::GarbageRead | Kind::DuplicateElements => true,
+            Kind::GarbageRead | Kind::DuplicateElements | Kind::LostWrite => true,
             _ if matches!(self.level, Session(_)) => kind == Kind::G1a,
             Kind::G1a | Kind::G1b | Kind::DirtyUpdate | Kind::IncompatibleOrder | Kind::FutureRead => {
                 self.level != ReadUncommitted
@@ -270,6 +269,7 @@ pub(super) enum Kind {
     IncompatibleOrder,
     LostUpdate,
     Cycle(Class, Order),
+    LostWrite,
 }
 
 impl fmt::Display for Kind {
@@ -284,6 +284,7 @@ impl fmt::Display for Kind {
             Kind::Internal => "internal",
             Kind::IncompatibleOrder => "incompatible-order",
             Kind::LostUpdate => "lost-update",
+            Kind::LostWrite => "lost-write",
             Kind::Cycle(Class::G0, _) => "G0",
             Kind::Cycle(Class::G1c, _) => "G1c",
             Kind::Cycle(Class::GSingle, _) => "G-single-item",

@@ -15,6 +15,18 @@ impl Transactions {
     /// # Errors
     /// [`InputError::Unsupported`] if an operation compares or deletes.
     pub fn from_history(history: &History) -> Result<Self, InputError> {
+        Self::with_final_reads(history, |_| false)
+    }
+
+    /// Like [`from_history`](Self::from_history), and [marks](Self::mark_final) the operations for which `is_final`
+    /// returns true.
+    ///
+    /// # Errors
+    /// [`InputError::Unsupported`] if an operation compares or deletes.
+    pub fn with_final_reads(
+        history: &History,
+        is_final: impl Fn(&Operation) -> bool,
+    ) -> Result<Self, InputError> {
         let mut lists = HashSet::new();
         for operation in &history.operations {
             let appends = steps(operation)?.into_iter().filter(|(_, step)| matches!(step, Step::Append(_)));
@@ -31,6 +43,9 @@ impl Transactions {
                 completed: operation.answered_ns().unwrap_or(u64::MAX),
             };
             all.begin(header);
+            if is_final(operation) {
+                all.mark_final(operation.node.as_deref());
+            }
             for (name, step) in steps(operation)? {
                 let key = all.atom(&[&operation.key, name].concat());
                 match step {

@@ -75,6 +75,8 @@ pub struct Transactions {
     pub(super) ops: Vec<Op>,
     pub(super) keys: Vec<Key>,
     pub(super) initial: Option<Atom>,
+    /// The committed transactions that are final reads, each with the node that answered it.
+    pub(super) final_reads: FxHashMap<Node, Option<Atom>>,
     key_ids: FxHashMap<Atom, u32>,
     names: Vec<Box<str>>,
     atoms: HashMap<Box<str>, Atom>,
@@ -117,6 +119,15 @@ impl Transactions {
             Status::Aborted | Status::Unknown => u64::MAX,
         };
         self.headers.push(Header { completed, ..header });
+    }
+
+    /// Marks the current transaction as a final read, which `node` answered after all faults had ended. At every
+    /// level, the last such read of each node and key must reflect the committed writes.
+    pub fn mark_final(&mut self, node: Option<&str>) {
+        if self.last_committed() {
+            let node = node.map(|name| self.atom(name));
+            self.final_reads.insert(index(self.headers.len() - 1), node);
+        }
     }
 
     /// Adds an append to a list.

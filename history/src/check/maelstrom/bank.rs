@@ -2,11 +2,14 @@
 //!
 //! The total and the accounts come from the `open` operation, or else from the model. Failing both, the first
 //! read gives the total.
+//!
+//! A lost transfer keeps the total. So if the history opens its bank and has final reads, each of their balances must
+//! also follow from the acknowledged transfers, and from any of those whose outcome is unknown.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::finals::Finals;
-use super::index::Table;
+use super::finals::{Finals, Marking};
+use super::index::{Id, Table};
 use super::keyed::{Coverage, Rules};
 use super::{Findings, Witness, brief, counted, elements, function, integer, unexpected};
 use crate::check::Consistency;
@@ -28,6 +31,14 @@ pub(super) struct Banks {
 pub(super) struct Bank {
     /// The accounts and the total of its opens.
     opening: Option<(BTreeSet<String>, i128)>,
+    /// The balances that its first open gave the accounts.
+    opened: BTreeMap<String, i64>,
+    /// The transfers that did not fail.
+    transfers: Vec<Transfer>,
+    /// Whether the balances cannot be computed, because a transfer does not say what it moves or two opens differ.
+    is_opaque: bool,
+    /// The names of the accounts that occur in transfers.
+    parties: Table<String>,
     /// The first acknowledged open.
     open: Option<Witness>,
     /// The reads in the order of completion.
@@ -36,8 +47,15 @@ pub(super) struct Bank {
     accounts: Table<Account>,
 }
 
-#[derive(Clone, Copy)]
+struct Transfer {
+    at: Witness,
+    from: Id,
+    to: Id,
+    amount: i64,
+}
+
 struct Balances {
+    each: Vec<(Id, i64)>,
     accounts: usize,
     /// `None` if a balance is nil.
     total: Option<i128>,
@@ -74,7 +92,8 @@ impl Banks {
         at: Witness,
         findings: &mut Findings,
     ) -> Result<(), String> {
-        let (index, mut read) = (bank.reads.len(), Balances { accounts: 0, total: Some(0) });
+        let (index, mut read) =
+            (bank.reads.len(), Balances { each: Vec::new(), accounts: 0, total: Some(0) });
         each_balance(result, |account, balance| {
             let id = bank.accounts.id(account);
             let entry = &mut bank.accounts[id];
@@ -97,6 +116,7 @@ impl Banks {
                 }
                 Some(_) => {}
             }
+            read.each.extend(balance.map(|balance| (id, balance)));
             read.accounts += 1;
             read.total = read.total.zip(balance).map(|(total, balance)| total + i128::from(balance));
             Ok(())
@@ -124,14 +144,19 @@ impl Banks {
 impl Rules for Banks {
     type Object = Bank;
 
-    const KINDS: &[&str] = &["unexpected account", "missing balance", "wrong total", "negative balance"];
+    const KINDS: &[&str] =
+        &["unexpected account", "missing balance", "wrong total", "negative balance", "lost transfer"];
 
     const UNOBSERVED: &str = "no read could be compared with the total";
 
     fn add(&mut self, bank: &mut Bank, op: &Op, at: Witness, findings: &mut Findings) -> Result<(), String> {
         match (op.function, op.ok()) {
             (Function::Read, Some(result)) => self.read(bank, result, at, findings),
-            (Function::Read | Function::Transfer, _) => Ok(()),
+            (Function::Read, None) => Ok(()),
+            (Function::Transfer, _) => {
+                bank.note_transfer(op, at);
+                Ok(())
+            }
             _ if function(op) == "open" => {
                 self.has_opens = true;
                 bank.note_open(op, at)
@@ -168,7 +193,8 @@ impl Rules for Banks {
                 });
             }
         }
-        Coverage::of(observed)
+        let is_unread = bank.check_transfers(finals, findings);
+        Coverage::of(observed).requiring_final_read(is_unread, Consistency::Durable)
     }
 
     fn summary(&self, banks: usize, reads: usize) -> String {
@@ -181,7 +207,9 @@ impl Bank {
         let mut opening = (BTreeSet::new(), 0);
         each_balance(&op.argument, |account, balance| {
             opening.0.insert(name(account));
-            opening.1 += i128::from(integer(balance)?);
+            let balance = integer(balance)?;
+            opening.1 += i128::from(balance);
+            self.is_opaque |= *self.opened.entry(name(account)).or_insert(balance) != balance;
             Ok(())
         })?;
         if opening.0.is_empty() {
@@ -195,6 +223,68 @@ impl Bank {
             self.open.get_or_insert(at);
         }
         Ok(())
+    }
+
+    fn note_transfer(&mut self, op: &Op, at: Witness) {
+        if op.status == Status::Failed {
+            return;
+        }
+        let [from, to, amount] = ["from", "to", "amount"].map(|field| op.argument.get(field));
+        match amount.integer() {
+            Some(amount) if !from.is_nil() && !to.is_nil() => {
+                let [from, to] = [from, to].map(|account| {
+                    let id = self.parties.id(account);
+                    if self.parties[id].is_empty() {
+                        self.parties[id] = name(account);
+                    }
+                    id
+                });
+                self.transfers.push(Transfer { at, from, to, amount });
+            }
+            _ => self.is_opaque = true,
+        }
+    }
+
+    /// Compares the final reads with the transfers. Returns whether there are acknowledged ones, but no final read.
+    fn check_transfers(&self, finals: Finals, findings: &mut Findings) -> bool {
+        // The last read of a history may just be stale.
+        if self.opened.is_empty() || self.is_opaque || finals.marking == Marking::LastRead {
+            return false;
+        }
+        let binding = finals.binding(self.reads.iter().map(|(read, balances)| (read, balances)));
+        for (read, balances) in &binding {
+            for &(id, balance) in &balances.each {
+                let account = &self.accounts[id].name;
+                let Some([low, high]) = self.bounds(account, read) else { continue };
+                if (low..=high).contains(&i128::from(balance)) {
+                    continue;
+                }
+                findings.violation("lost transfer", &[read], || {
+                    let expected = if low == high { low.to_string() } else { format!("{low} to {high}") };
+                    format!(
+                        "the final read {read} has {balance} in the account {}, but the transfers leave {expected}",
+                        brief(account)
+                    )
+                });
+                break;
+            }
+        }
+        binding.is_empty() && self.transfers.iter().any(|transfer| transfer.at.has_succeeded())
+    }
+
+    /// Returns the lowest and the highest balance that a read may find in an account which was opened.
+    fn bounds(&self, account: &str, read: &Witness) -> Option<[i128; 2]> {
+        let mut bounds = [i128::from(*self.opened.get(account)?); 2];
+        for Transfer { at, from, to, amount } in &self.transfers {
+            let share = |party: &Id| if self.parties[*party] == account { i128::from(*amount) } else { 0 };
+            let change = share(to) - share(from);
+            if at.precedes(read) {
+                bounds = bounds.map(|bound| bound + change);
+            } else {
+                bounds[usize::from(change > 0)] += change;
+            }
+        }
+        Some(bounds)
     }
 
     fn check_unexpected(&self, expected: &BTreeSet<String>, findings: &mut Findings) {

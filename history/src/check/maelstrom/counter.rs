@@ -158,7 +158,7 @@ impl Rules for Sums {
         for (read, value) in counter.reads() {
             let [low, high] = attempted.before(read.returned_ns);
             if !(low..=high).contains(&value) && binding.iter().all(|(other, _)| other.id != read.id) {
-                findings.strict("impossible read", &[read], || {
+                findings.violation("impossible read", &[read], || {
                     format!("the read {read} returned {value}, but the adds until then allow {low} to {high}")
                 });
             }

@@ -54,6 +54,10 @@ struct Log {
     gaps: Vec<Gap>,
     /// The last final poll that asked for this key.
     final_poll: Option<Rc<Witness>>,
+    /// The lowest offset that a successful final poll asked for.
+    final_start: Option<i64>,
+    /// The last final poll of this key that succeeded, if it found nothing, with the offset that it asked for.
+    final_end: Option<Position>,
     commits: Vec<Position>,
     listings: Vec<(Option<i64>, Rc<Witness>)>,
 }
@@ -63,6 +67,7 @@ struct Entry {
     first: Rc<Witness>,
     acknowledged: Option<Rc<Witness>>,
     polled: Option<Rc<Witness>>,
+    final_poll: Option<Rc<Witness>>,
 }
 
 /// Offsets that a poll passed over. That is an anomaly if one of them turns out to exist.
@@ -93,8 +98,13 @@ impl Checker for Logs {
             }
             ("poll", result) => {
                 self.has_final_poll |= at.is_final;
-                for (key, _) in by_key(&op.argument)?.filter(|_| at.is_final) {
-                    self.log(&key).final_poll = Some(Rc::clone(&at));
+                for (key, from) in by_key(&op.argument)?.filter(|_| at.is_final) {
+                    let log = self.log(&key);
+                    log.final_poll = Some(Rc::clone(&at));
+                    if let (Some(_), Some(from)) = (result, from.integer()) {
+                        log.final_start = Some(log.final_start.map_or(from, |start| start.min(from)));
+                        log.final_end = Some((from, Rc::clone(&at)));
+                    }
                 }
                 if let Some(result) = result {
                     self.poll(Some(&op.argument), result, &at, findings)?;
@@ -129,6 +139,7 @@ impl Checker for Logs {
         for log in self.logs.values() {
             acknowledged += log.entries.values().filter(|entry| entry.acknowledged.is_some()).count();
             log.check_entries(is_complete, findings);
+            log.check_retention(findings);
             log.check_gaps(findings);
             log.check_listings(findings);
         }
@@ -170,7 +181,12 @@ impl Logs {
                 let (position, message) = pair.pair().ok_or("a poll returns pairs of offset and message")?;
                 let position = offset(position)?;
                 log.check_step(last.as_ref(), from, position, at, findings);
-                log.observe(position, message, at, findings).polled.get_or_insert_with(|| Rc::clone(at));
+                let entry = log.observe(position, message, at, findings);
+                entry.polled.get_or_insert_with(|| Rc::clone(at));
+                if at.is_final {
+                    entry.final_poll = Some(Rc::clone(at));
+                    log.final_end = None;
+                }
                 last = Some((position, Rc::clone(at)));
             }
             self.polled.entry(at.client).or_default().extend(last.map(|last| (key, last)));
@@ -255,8 +271,13 @@ impl Log {
                 format!("message {message} of key {key} is at offset {other} according to {first}, but at {offset} according to {at}")
             });
         }
-        let new =
-            || Entry { message: message.clone(), first: Rc::clone(at), acknowledged: None, polled: None };
+        let new = || Entry {
+            message: message.clone(),
+            first: Rc::clone(at),
+            acknowledged: None,
+            polled: None,
+            final_poll: None,
+        };
         let entry = self.entries.entry(offset).or_insert_with(new);
         if entry.message != *message {
             findings.violation("inconsistent offset", &[at, &entry.first], || {
@@ -319,7 +340,7 @@ impl Log {
             let subject =
                 || format!("message {} at offset {offset} of key {}", brief(&entry.message), self.key);
             match (&entry.polled, &entry.acknowledged, self.sends.get(&entry.message)) {
-                (Some(poll), _, None) => findings.strict("phantom message", &[poll], || {
+                (Some(poll), _, None) => findings.violation("phantom message", &[poll], || {
                     format!("{poll} polled {}, which was never sent", subject())
                 }),
                 (Some(poll), _, Some((Status::Failed, send))) => {
@@ -350,6 +371,30 @@ impl Log {
                 },
                 _ => {}
             }
+        }
+    }
+
+    /// Checks that the final polls still find the acknowledged messages that were polled earlier. They may have run out
+    /// of time, so a message is lost only if they passed over it, or ended before it.
+    fn check_retention(&self, findings: &mut Findings) {
+        let Some(start) = self.final_start else { return };
+        let last =
+            self.entries.iter().rev().find_map(|(offset, entry)| Some((*offset, entry.final_poll.as_ref()?)));
+        for (&offset, entry) in &self.entries {
+            let (Some(send), Some(_), None) = (&entry.acknowledged, &entry.polled, &entry.final_poll) else {
+                continue;
+            };
+            let poll = match (last, &self.final_end) {
+                (Some((later, poll)), _) if (start..later).contains(&offset) => poll,
+                (_, Some((from, poll))) if *from <= offset => poll,
+                _ => continue,
+            };
+            findings.violation("lost message", &[send, poll], || {
+                let (message, key) = (brief(&entry.message), &self.key);
+                format!(
+                    "message {message} at offset {offset} of key {key}, sent by {send}, is missing from the final poll {poll}"
+                )
+            });
         }
     }
 

@@ -23,6 +23,7 @@ mod sequence;
 mod set;
 #[cfg(test)]
 mod tests;
+mod unanswered;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,7 @@ use rustc_hash::FxHashSet;
 pub use set::SetStatistics;
 
 use self::keyed::Keyed;
+use self::unanswered::Unanswered;
 use super::report::{Counts, Verdict};
 use super::{Analysis, Budget, CheckError, Consistency, Interim, Pipeline};
 use crate::display::{Excerpts, Status, counted, is_or_are, moment};
@@ -51,7 +53,7 @@ pub enum Strictness {
     /// The model's usual rules.
     #[default]
     Standard,
-    /// Only Maelstrom's rules decide the verdict. Other anomalies are warnings.
+    /// Maelstrom's rules decide the verdict, and so do lost and invented values. Other anomalies are warnings.
     Maelstrom,
     /// Every anomaly is a violation.
     Strict,
@@ -123,8 +125,7 @@ fn apply_rules(
     findings.permits_losses = pipeline.consistency() == Some(Consistency::Convergent);
     let mut counts = Counts::default();
     let (mut nodes, mut keys) = (FxHashSet::default(), BTreeSet::new());
-    // For each node, a final read that failed, or `None` once one has succeeded.
-    let mut unread: BTreeMap<Option<Rc<str>>, Option<Witness>> = BTreeMap::new();
+    let mut unanswered = Unanswered::default();
     // A put returns its revision. Only for transactions does the reader not take that for the value written.
     let remarks = input.scan(pipeline.model == ModelKind::Watch, |op, line| {
         if !pipeline.keys.is_empty() {
@@ -143,13 +144,12 @@ fn apply_rules(
         } += 1;
         let at = Witness::of(op, &mut nodes);
         if at.is_final {
-            let failure = unread.entry(at.node.clone()).or_insert_with(|| Some(at.clone()));
-            failure.take_if(|_| op.status == Status::Ok);
+            unanswered.add(op.key.as_ref(), &at, op.status == Status::Ok);
         }
         checker.add(op, line, at, &mut findings).map_err(|detail| format!("{}: {detail}", pipeline.model))
     })?;
     let mut conclusion = checker.finish(&mut findings);
-    for read in unread.values().flatten() {
+    for read in unanswered.reads() {
         let sentence = || format!("the final read {read} never succeeded");
         if pipeline.model.is_maelstrom() {
             findings.strict("failed final read", &[read], sentence);
@@ -161,9 +161,12 @@ fn apply_rules(
     Ok((Analysis { counts, ..analysis }, remarks, keys))
 }
 
-/// Turns the errors `key-does-not-exist` and `precondition-failed` into observations of the key, and returns
-/// whether there were any. To Maelstrom they only mean that the operation did not happen.
-pub(super) fn observe_errors(history: &mut History) -> bool {
+/// Turns errors into observations of the key, and returns whether there were any. To Maelstrom they only mean that
+/// the operation did not happen.
+///
+/// `key-does-not-exist` is how a node shows that it has lost a key. `precondition-failed` counts only in a strict
+/// check, because nodes also pass it on from a compare-and-set of their own.
+pub(super) fn observe_errors(history: &mut History, strictness: Strictness) -> bool {
     let mut has_changed = false;
     for operation in &mut history.operations {
         let Some((_, outcome)) = &mut operation.returned else { continue };
@@ -171,7 +174,9 @@ pub(super) fn observe_errors(history: &mut History) -> bool {
         let answer = match (&operation.call, error.as_str()) {
             (Call::Read, "key-does-not-exist") => Answer::Value(None),
             (Call::Cas { .. }, "key-does-not-exist") => Answer::CasFailedAbsent,
-            (Call::Cas { .. }, "precondition-failed") => Answer::CasFailed(None),
+            (Call::Cas { .. }, "precondition-failed") if strictness == Strictness::Strict => {
+                Answer::CasFailed(None)
+            }
             _ => continue,
         };
         (*outcome, has_changed) = (Outcome::Ok(answer, Claim::default()), true);

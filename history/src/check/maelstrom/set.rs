@@ -115,39 +115,24 @@ impl Sets {
         Sets { is_maelstrom: true, ..Sets::new(None) }
     }
 
-    /// Records an element that a read must not have.
-    fn report(
-        &self,
-        findings: &mut Findings,
-        kind: &'static str,
-        operations: &[&Witness],
-        sentence: impl FnOnce() -> String,
-    ) {
-        if self.is_maelstrom {
-            findings.strict(kind, operations, sentence);
-        } else {
-            findings.violation(kind, operations, sentence);
-        }
-    }
-
     /// Checks that every element that was read has an add that can explain it.
-    fn check_origins(&self, set: &Set, findings: &mut Findings) {
+    fn check_origins(set: &Set, findings: &mut Findings) {
         for (id, element) in set.elements.iter() {
             let Some(read) = element.first_read.map(|read| set.at(read)) else { continue };
             let has = || format!("the read {read} has {}", set.elements.name(id));
             match [element.add, element.failed_add].map(|add| add.map(|add| set.at(add))) {
                 [Some(add), _] if read.precedes(add) => {
                     let sentence = || format!("{} before {add} began to add it", has());
-                    self.report(findings, "future element", &[read, add], sentence);
+                    findings.violation("future element", &[read, add], sentence);
                 }
                 [Some(_), _] => {}
                 [None, Some(add)] => {
                     let sentence = || format!("{}, although {add} failed to add it", has());
-                    self.report(findings, "failed add visible", &[read, add], sentence);
+                    findings.violation("failed add visible", &[read, add], sentence);
                 }
                 [None, None] => {
                     let sentence = || format!("{}, which was never added", has());
-                    self.report(findings, "phantom element", &[read], sentence);
+                    findings.violation("phantom element", &[read], sentence);
                 }
             }
         }
@@ -279,7 +264,11 @@ impl Rules for Sets {
                     if element.last_read.replace(entry) == Some(entry) {
                         let sentence =
                             || format!("the read {at} has {} more than once", set.elements.name(id));
-                        self.report(findings, "duplicate element", &[&at], sentence);
+                        if self.is_maelstrom {
+                            findings.strict("duplicate element", &[&at], sentence);
+                        } else {
+                            findings.violation("duplicate element", &[&at], sentence);
+                        }
                     } else {
                         ids.push(id);
                     }
@@ -298,7 +287,7 @@ impl Rules for Sets {
             set.confirm_by_final_reads(finals);
         }
         let binding = finals.binding(set.reads());
-        self.check_origins(&set, findings);
+        Sets::check_origins(&set, findings);
         let is_lost = self.check_end(&set, &binding, finals.noun(), findings);
         self.check_order(&set, findings);
         // Without final reads, an element that is only late would look stable or lost.

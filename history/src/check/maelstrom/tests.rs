@@ -3,11 +3,13 @@
 use std::io::Write;
 
 use super::Strictness;
+use crate::Verdict;
+use crate::check::isolation::ConsistencyModel;
 use crate::check::{Analysis, Checked, Pipeline};
 use crate::formats::Input;
 
 /// Writes sequential operations, each `TYPE F ARGUMENT RESULT [FIELDS]`, 10 ms apart. The type `final` is a final
-/// read that succeeds.
+/// read that succeeds, and `final-fail` one that fails.
 fn run(model: &str, levels: &str, script: &str, strictness: Strictness) -> Checked {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     let mut process = 0;
@@ -15,7 +17,11 @@ fn run(model: &str, levels: &str, script: &str, strictness: Strictness) -> Check
         let words: Vec<&str> = line.split_whitespace().collect();
         let [kind, f, argument, result, fields @ ..] = &words[..] else { panic!("{line}") };
         let fields = String::from_iter(fields.iter().map(|field| format!(",{field}")));
-        let (kind, is_final) = if *kind == "final" { ("ok", true) } else { (*kind, false) };
+        let (kind, is_final) = match *kind {
+            "final" => ("ok", true),
+            "final-fail" => ("fail", true),
+            kind => (kind, false),
+        };
         for (kind, value, ms) in [("invoke", argument, 10 * at), (kind, result, 10 * at + 1)] {
             let entry = format!(
                 "{{'process':{process},'type':'{kind}','f':'{f}','value':{value},'final?':{is_final},\
@@ -99,8 +105,8 @@ fn sets() {
             ("ok add 1 1; ok read null []", "unknown"),
             ("info add 1 1; final read null []", "unknown"),
             ("ok add 1 1; final read null [1,1]", "strict: duplicate element"),
-            ("ok add 1 1; final read null [1,7]", "strict: phantom element"),
-            ("fail add 1 1; final read null [1]", "strict: failed add visible"),
+            ("ok add 1 1; final read null [1,7]", "invalid: phantom element"),
+            ("fail add 1 1; final read null [1]", "invalid: failed add visible"),
             ("ok add 1 1; final read null [1]; info read null null 'node':'n1'", "valid"),
         ],
     );
@@ -120,7 +126,7 @@ fn counters() {
         &[
             ("ok add 3 3; ok read null 0; final read null 3", "valid"),
             ("ok add 3 3; ok read null 3", "unknown"),
-            ("ok read null 3; ok add 3 3; final read null 3", "strict: impossible read"),
+            ("ok read null 3; ok add 3 3; final read null 3", "invalid: impossible read"),
             (
                 "info add 3 3; final read null 3 'node':'n1'; final read null 0",
                 "strict: divergent final reads",
@@ -134,6 +140,7 @@ fn logs() {
     let sends = "ok send 1 {'offset':0} 'key':'k'; ok send 2 {'offset':5} 'key':'k'";
     let all = "final poll {'k':0} {'k':[[0,1],[5,2]]}";
     let list = "ok list_committed_offsets {'keys':['k']}";
+    let polled = format!("ok poll {{'k':0}} {{'k':[[0,1],[5,2]]}}; {list} {{}}");
     let cases = [
         (all.to_owned(), "valid"),
         (format!("ok poll {{'k':0}} {{'k':[[0,1]]}}; {list} {{}}; {all}"), "valid"),
@@ -142,6 +149,16 @@ fn logs() {
         ("final poll {'k':0} {'k':[[0,1]]}; final poll {'k':1} {}".to_owned(), "invalid: unseen message"),
         ("final poll {'k':0} {'k':[[0,2],[5,2]]}".to_owned(), "invalid: inconsistent offset"),
         ("final poll {'k':0} {'k':[[0,1],[5,2],[6,2]]}".to_owned(), "invalid: duplicate message"),
+        (format!("{polled}; final poll {{'k':0}} {{}}"), "invalid: lost message"),
+        (format!("{polled}; final poll {{'k':0}} {{'k':[[5,2]]}}"), "invalid: lost message"),
+        (
+            format!("{polled}; final poll {{'k':0}} {{'k':[[0,1]]}}; final poll {{'k':1}} {{}}"),
+            "invalid: lost message",
+        ),
+        // The final polls run out of time, catch up, or ask only for the end.
+        (format!("{polled}; final poll {{'k':0}} {{'k':[[0,1]]}}"), "valid"),
+        (format!("{polled}; final poll {{'k':0}} {{}}; {all}"), "valid"),
+        (format!("{polled}; final poll {{'k':5}} {{'k':[[5,2]]}}"), "valid"),
         (format!("{all}; final poll {{'k':6}} {{'k':[[5,2]]}}"), "invalid: nonmonotonic poll"),
         ("ok send 3 {'offset':4} 'key':'k'".to_owned(), "invalid: nonmonotonic send"),
         (
@@ -150,7 +167,7 @@ fn logs() {
             "invalid: poll skip",
         ),
         (format!("ok poll {{'k':0}} {{'k':[[5,2]]}}; {list} {{}}; {all}"), "strict: misplaced poll"),
-        ("final poll {'k':0} {'k':[[0,1],[5,2],[6,9]]}".to_owned(), "strict: phantom message"),
+        ("final poll {'k':0} {'k':[[0,1],[5,2],[6,9]]}".to_owned(), "invalid: phantom message"),
         (format!("ok commit_offsets {{'k':5}} null; {list} {{'k':5}}; {all}"), "valid"),
         (format!("ok commit_offsets {{'k':5}} null; {list} {{}}; {all}"), "strict: stale commit"),
         (format!("{list} {{'k':3}}; {all}"), "strict: phantom commit"),
@@ -161,17 +178,80 @@ fn logs() {
 }
 
 #[test]
-fn errors_of_a_register_are_observations_only_if_strict() {
+fn a_missing_key_is_an_observation_and_a_failed_precondition_only_if_strict() {
     let missing = "fail read null null 'key':0 'error':'key-does-not-exist'";
     let mismatch = "fail cas [1,2] [1,2] 'key':0 'error':'precondition-failed'";
     check(
         "cas-register",
         &[
             (&format!("{missing}; ok write 3 3 'key':0; {mismatch}; ok read null 3 'key':0"), "valid"),
-            (&format!("ok write 1 1 'key':0; {missing}; ok read null 1 'key':0"), "strict: "),
+            (&format!("ok write 1 1 'key':0; {missing}; ok read null 1 'key':0"), "invalid"),
             (&format!("ok write 1 1 'key':0; {mismatch}; ok read null 1 'key':0"), "strict: "),
         ],
     );
+}
+
+#[test]
+fn a_failed_final_read_counts_only_if_no_retry_succeeds() {
+    let failed = "final-fail read null null";
+    let read = "final read null [1]";
+    for (attempts, is_unanswered) in [
+        (format!("{failed} 'key':'a'; {read} 'key':'a' 'node':'n1'"), false),
+        (format!("{read} 'key':'a' 'node':'n1'; {failed} 'key':'a'"), false),
+        (format!("{failed} 'key':'a' 'node':'n1'; {read} 'key':'a' 'node':'n1'"), false),
+        (format!("{failed} 'key':'a' 'node':'n1'; {read} 'key':'a'"), false),
+        (format!("{failed} 'key':'a' 'node':'n2'; {read} 'key':'a' 'node':'n1'"), true),
+        (format!("{failed} 'key':'b' 'node':'n1'; {read} 'key':'a' 'node':'n1'"), true),
+        (format!("{failed} 'key':'b'; {read} 'key':'a'"), true),
+    ] {
+        let script = format!("ok add 1 1 'key':'a'; {attempts}");
+        let warnings = analysis("set-full", &script, Strictness::Standard).warnings.join("\n");
+        assert_eq!(warnings.contains("never succeeded"), is_unanswered, "{script}: {warnings}");
+    }
+}
+
+#[test]
+fn final_reads_show_a_lost_write_at_every_isolation_level() {
+    let txn = |kind: &str, ops: &str, node: &str| format!("{kind} txn {ops} {ops} 'node':'{node}'");
+    for (model, write, [full, empty]) in
+        [("list-append", "append", ["[1]", "[]"]), ("rw-register", "w", ["1", "null"])]
+    {
+        let write = |kind| txn(kind, &format!("[['{write}',0,1]]"), "n1");
+        let read = |kind, value: &str, node| txn(kind, &format!("[['r',0,{value}]]"), node);
+        for level in ConsistencyModel::all() {
+            let model = format!("{model} {level}");
+            let verdict = |steps: &[String]| analysis(&model, &steps.join(";"), Strictness::Standard).verdict;
+            assert_eq!(verdict(&[write("ok"), read("final", empty, "n1")]), Verdict::Invalid, "{model}");
+            assert_eq!(verdict(&[write("ok"), read("final", full, "n1")]), Verdict::Valid, "{model}");
+            assert_eq!(verdict(&[write("info"), read("final", empty, "n1")]), Verdict::Valid, "{model}");
+        }
+        let after_write = |reads: &[String]| format!("{}; {}", write("ok"), reads.join(";"));
+        check(
+            &format!("{model} read-committed"),
+            &[
+                (&after_write(&[read("ok", empty, "n1")]), "valid"),
+                (&after_write(&[read("final", empty, "n1"), read("final", full, "n1")]), "valid"),
+                (&after_write(&[read("final", full, "n1"), read("final", empty, "n1")]), "invalid"),
+                (
+                    &after_write(&[read("final", full, "n1"), read("final", empty, "n2")]),
+                    "strict: lost-write",
+                ),
+            ],
+        );
+    }
+}
+
+#[test]
+fn an_overwrite_is_lost_only_if_it_is_known_to_be_the_later_version() {
+    let script = |second: &str| {
+        let steps = [("ok", "[['w',0,1]]"), ("ok", second), ("final", "[['r',0,1]]")];
+        steps.map(|(kind, ops)| format!("{kind} txn {ops} {ops}")).join(";")
+    };
+    let (blind, informed) = (script("[['w',0,2]]"), script("[['r',0,1],['w',0,2]]"));
+    check("rw-register serializable", &[(&blind, "valid"), (&informed, "invalid")]);
+    check("rw-register read-committed", &[(&blind, "valid"), (&informed, "invalid")]);
+    let weakest = analysis("rw-register read-uncommitted", &informed, Strictness::Standard);
+    assert_eq!(weakest.verdict, Verdict::Valid);
 }
 
 #[test]
