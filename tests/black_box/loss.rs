@@ -1,8 +1,6 @@
-//! Under each promise that a workload accepts, a server that forgets acknowledged writes fails, or the run says that
-//! loss was not tested. The server is tests/cases/forgetful.py.
+//! Under each promise that a workload accepts, a server that forgets acknowledged writes fails. The server is
+//! tests/cases/forgetful.py.
 
-use ordeal_history::check::isolation::ConsistencyModel;
-use serde_json::Value;
 use test_support::{Need, require};
 
 use super::example::Example;
@@ -20,7 +18,8 @@ fails_over = false
 const LOSSES: [&str; 2] = ["1000", "1"];
 /// Weakest first. A run with the weakest is not stopped by an anomaly that a stronger one prohibits.
 const OBJECT_PROMISES: [&str; 4] = ["acknowledged", "durable", "sequential", "linearizable"];
-const WARNING: &str = "loss was not tested";
+const LEVELS: [&str; 5] =
+    ["read-uncommitted", "read-committed", "snapshot-isolation", "serializable", "strict-serializable"];
 
 /// When the server restarts.
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +40,7 @@ fn server(workload: &str) -> Option<Example> {
     Some(example)
 }
 
-fn run(example: &Example, flags: &str, restart: Restart, code: i32) -> Value {
+fn run(example: &Example, flags: &str, restart: Restart, code: i32) {
     let schedule = match restart {
         Restart::Early => "set time 2.5s\n1.2 on answer 40: kill n1 for 0.1\n",
         Restart::Last => "set time 1.5s\n1.2 on answer 40: kill n1 for 0.3\n",
@@ -50,11 +49,7 @@ fn run(example: &Example, flags: &str, restart: Restart, code: i32) -> Value {
     example.json(
         &format!("run --system system.toml --nodes 1 --clients 4 --rate 150 --schedule schedule {flags}"),
         code,
-    )
-}
-
-fn warns(summary: &Value) -> bool {
-    summary["warnings"].to_string().contains(WARNING)
+    );
 }
 
 /// Runs once for each loss, and checks that history under every promise.
@@ -95,34 +90,31 @@ fn a_sequence_that_the_last_restart_sets_back_is_found() {
 
 #[test]
 #[ignore = "long"]
-fn transactions_show_a_loss_or_say_that_their_level_allows_it() {
-    let strict = Vec::from_iter(ConsistencyModel::all().filter(|level| level.detects_lost_writes()));
-    let strict = Vec::from_iter(strict.iter().map(ToString::to_string));
-    assert_eq!(strict, ["strong-snapshot-isolation", "strict-serializable"]);
-    loses_under(&["list-append", "rw-register"], &[&strict[0], &strict[1]], Restart::Early);
-
-    for workload in ["list-append", "rw-register"] {
-        let Some(example) = server(workload) else { return };
-        let flags = format!("--workload {workload} --set seconds=0 --consistency-models serializable");
-        assert!(warns(&run(&example, &flags, Restart::Last, 0)), "{workload}");
-    }
+fn transactions_show_a_loss_at_every_level() {
+    loses_under(&["list-append", "rw-register"], &LEVELS, Restart::Early);
 }
 
 #[test]
 #[ignore = "long"]
-fn a_bank_shows_that_it_is_gone_and_says_that_it_cannot_show_less() {
-    let Some(example) = server("bank") else { return };
-    run(&example, "--workload bank --set seconds=1000", Restart::Last, 10);
-    assert!(warns(&run(&example, "--workload bank --set seconds=0", Restart::Last, 0)));
+fn a_bank_shows_lost_transfers() {
+    loses_under(&["bank"], &[], Restart::Early);
 }
 
 /// The control, for the workloads that send something extra to find a loss.
 #[test]
 #[ignore = "long"]
-fn a_server_that_forgets_nothing_passes_without_a_warning() {
-    for workload in ["register", "ids", "lock", "watch"] {
+fn a_server_that_forgets_nothing_passes() {
+    let weak = "--consistency-models read-committed";
+    for (workload, flags) in [
+        ("register", ""),
+        ("ids", ""),
+        ("lock", ""),
+        ("watch", ""),
+        ("bank", ""),
+        ("list-append", weak),
+        ("rw-register", weak),
+    ] {
         let Some(example) = server(workload) else { return };
-        let summary = run(&example, &format!("--workload {workload} --set seconds=0"), Restart::Last, 0);
-        assert!(!warns(&summary), "{summary}");
+        run(&example, format!("--workload {workload} --set seconds=0 {flags}").trim_end(), Restart::Last, 0);
     }
 }

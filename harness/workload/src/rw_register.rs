@@ -1,6 +1,9 @@
 //! Elle's rw-register workload: short transactions that read registers and overwrite them with unique values.
 //!
 //! The registers of one transaction share a tag, as in `{t3}k0`, because a transaction may not span shards.
+//!
+//! A later write hides the loss of an earlier one. Some transactions therefore write a *marker*: a register such as
+//! `{m3}k0`, which is never written again.
 
 use ordeal_history::models::{ModelKind, OpResult, Txn, TxnOp};
 use ordeal_history::{Answer, Call};
@@ -13,6 +16,8 @@ use super::{Context, Generator};
 const REGISTERS: u64 = 5;
 const LENGTH_MAX: u64 = 4;
 const TRANSACTIONS_MAX: u32 = 64;
+/// One transaction in this many writes a marker.
+const MARKER_ONE_IN: u64 = 16;
 
 pub(super) const WORKLOAD: Builtin = Builtin {
     consistency_options: ConsistencyOptions::Isolation,
@@ -21,7 +26,7 @@ pub(super) const WORKLOAD: Builtin = Builtin {
         "rw-register",
         "Transactions that read and overwrite registers",
         || ModelKind::RwRegister,
-        |setup| Box::new(Transactions(Objects::new('t', setup, TRANSACTIONS_MAX))),
+        |setup| Box::new(Transactions { tags: Objects::new('t', setup, TRANSACTIONS_MAX), markers: 0 }),
     )
 };
 
@@ -36,11 +41,19 @@ pub(super) const COMPLETED: Shape =
         done.len() == request.len() && done.iter().zip(request).all(matches)
     });
 
-struct Transactions(Objects);
+struct Transactions {
+    tags: Objects,
+    markers: u64,
+}
 
 impl Generator for Transactions {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
-        let tag = self.0.for_write(context);
+        if !context.read_only && context.below(MARKER_ONE_IN) == 0 {
+            let key = register(&marker_tag(self.markers / REGISTERS), self.markers % REGISTERS);
+            self.markers += 1;
+            return Ok(transaction([json!(["w", key, context.unique() * LENGTH_MAX])].into_iter()));
+        }
+        let tag = self.tags.for_write(context);
         let micro_ops = (0..=context.below(LENGTH_MAX)).map(|at| {
             let key = register(&tag, context.below(REGISTERS));
             match context.reads(50) {
@@ -53,13 +66,20 @@ impl Generator for Transactions {
 
     fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
         let read_all =
-            |tag: &Op| transaction((0..REGISTERS).map(|it| json!(["r", register(tag.key_str(), it), null])));
-        Ok(self.0.on_all(&Op::new("txn", ())).iter().map(read_all).collect())
+            |tag: &str| transaction((0..REGISTERS).map(|it| json!(["r", register(tag, it), null])));
+        let mut reads =
+            Vec::from_iter(self.tags.on_all(&Op::new("txn", ())).iter().map(|op| read_all(op.key_str())));
+        reads.extend((0..self.markers.div_ceil(REGISTERS)).map(|number| read_all(&marker_tag(number))));
+        Ok(reads)
     }
 }
 
 fn transaction(micro_ops: impl Iterator<Item = Value>) -> Op {
     Op::new("txn", Value::from_iter(micro_ops)).returning(COMPLETED)
+}
+
+fn marker_tag(number: u64) -> String {
+    format!("m{number}")
 }
 
 fn register(tag: &str, number: u64) -> String {

@@ -112,7 +112,9 @@ pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Dia
 /// Returns the effect that the name of an anomaly states.
 pub(super) fn effect_of(kind: &str) -> Option<Effect> {
     match kind {
-        LOST_WRITE | "lost element" | "lost message" | "lost add" => Some(Effect::Lost),
+        LOST_WRITE | "lost element" | "lost message" | "lost add" | "lost transfer" | "lost-write" => {
+            Some(Effect::Lost)
+        }
         DIVERGENT | "divergent final reads" => Some(Effect::Divergent),
         _ => None,
     }

@@ -34,7 +34,6 @@ mod stalls;
 mod stop;
 mod trace;
 mod untested;
-mod untested_loss;
 pub mod weak;
 pub mod workload;
 

@@ -144,9 +144,6 @@ pub(super) fn check_run(
             description.map(|description| Problem::new(ProblemKind::Undecided, printable(&description))),
         );
     }
-    if check.checked.report.verdict == Verdict::Valid && !spans.is_empty() {
-        check.checked.warnings.extend(super::untested_loss::warning(&all[0]));
-    }
     if rules.reads_every_node {
         check.checked.warnings.extend(unread_nodes(dir, &check.checked.history)?);
     }
@@ -267,7 +264,8 @@ fn analyze(
     if let Some(operations) =
         operations.filter(|_| history.record.key_value && history.model == Some(ModelKind::ListAppend))
     {
-        let transactions = Transactions::from_history(operations)?;
+        let transactions =
+            Transactions::with_final_reads(operations, |it| it.invoked_ns >= history.final_from_ns)?;
         let report = isolation::check(&transactions, &recording.consistency_models, &recording.budget)?;
         let mut analysis = Analysis::new(report.verdict, "");
         (analysis.sentence, analysis.counts, analysis.keys) = (report.sentence(), report.counts, report.keys);

@@ -81,7 +81,7 @@ struct Open {
     stray: Option<Origin>,
 }
 
-/// An operation that has ended: its client, and whether it succeeded.
+/// An operation that has ended: its client, and whether it succeeded or found its key absent.
 type Ended = Option<(usize, bool)>;
 
 impl MaelstromClients {
@@ -147,7 +147,8 @@ impl Stopped for Driver {
         self.part.final_reads().is_ok_and(|reads| !reads.is_empty()) || self.part.name() == "kafka"
     }
 
-    /// Runs the workload's final operations on all clients, each under a new name.
+    /// Runs the workload's final operations on all clients, each under a new name. The clients of a node share its
+    /// reads, and each sends at least one.
     fn finish(mut self: Box<Self>, give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
         let reads = self.part.final_reads()?;
         self.is_final = true;
@@ -158,7 +159,7 @@ impl Stopped for Driver {
         while !give_up() {
             let now = Instant::now();
             for (client, backoff) in ended.drain(..).filter(|_| now < end) {
-                let next = match reads.get(successes[client]) {
+                let next = match self.share(&reads, client).nth(successes[client]) {
                     Some(read) => Some((read.clone(), Duration::ZERO)),
                     None => self.part.final_op(client)?,
                 };
@@ -307,8 +308,22 @@ impl Driver {
         }
         match self.part.complete(client, operation, &completion)? {
             Some(next) => self.invoke(client, next).map(|()| None),
-            None => Ok(Some((client, completion.is_ok()))),
+            None => {
+                let is_absent =
+                    matches!(&completion, Completion::Failed(error) if error == reply::NO_SUCH_KEY);
+                Ok(Some((
+                    client,
+                    completion.is_ok() || (is_absent && !operation.key.is_null() && operation.is_read()),
+                )))
+            }
         }
+    }
+
+    /// Returns the final reads that fall to a client.
+    fn share<'a>(&self, reads: &'a [Op], client: usize) -> impl Iterator<Item = &'a Op> + use<'a> {
+        let nodes = self.part.members.len();
+        let peers = (self.clients.len() - client % nodes).div_ceil(nodes);
+        reads.iter().skip((client / nodes) % reads.len().max(1)).step_by(peers)
     }
 
     fn rename(&mut self, client: usize) {

@@ -1,6 +1,6 @@
 //! The workloads on integer keys: linearizable registers and transactions.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use ordeal_plan::Settings;
 use ordeal_system::op::{Completion, Op, Shape};
@@ -52,6 +52,11 @@ impl Keys {
         (key, value)
     }
 
+    /// Returns the keys that have been drawn for a write.
+    fn written(&self) -> Vec<u64> {
+        (0..self.next).filter(|&key| !self.active.contains(&(key, 0))).collect()
+    }
+
     fn slot(&self, rng: &mut Pcg64Mcg) -> usize {
         rng.random::<u64>().leading_zeros() as usize % self.active.len()
     }
@@ -64,6 +69,13 @@ pub(super) struct Transactions {
     pub(super) length_max: u32,
 }
 
+impl Transactions {
+    fn transaction(&self, micro_operations: Value) -> Op {
+        let shape = if self.write == "append" { COMPLETED_LISTS } else { COMPLETED };
+        Op::new("txn", micro_operations).returning(shape)
+    }
+}
+
 impl Generator for Transactions {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
         let rng = &mut *context.rng;
@@ -74,8 +86,13 @@ impl Generator for Transactions {
             let (key, value) = self.keys.write(rng);
             json!([self.write, key, value])
         });
-        let shape = if self.write == "append" { COMPLETED_LISTS } else { COMPLETED };
-        Ok(Op::new("txn", Value::from_iter(micro_operations)).returning(shape))
+        let micro_operations = micro_operations.collect();
+        Ok(self.transaction(micro_operations))
+    }
+
+    fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
+        let read = |keys: &[u64]| self.transaction(keys.iter().map(|key| json!(["r", key, null])).collect());
+        Ok(self.keys.written().chunks(self.length_max as usize).map(read).collect())
     }
 }
 
@@ -89,6 +106,8 @@ pub(super) struct Registers {
     /// For each client with an open operation, the position of its register in the group.
     open: HashMap<usize, usize>,
     next_key: u64,
+    /// The keys with an acknowledged write.
+    written: BTreeSet<u64>,
 }
 
 #[derive(Default)]
@@ -102,7 +121,14 @@ struct Register {
 impl Registers {
     pub(super) fn new(settings: &Settings) -> Registers {
         let (clients, nodes) = (settings.clients as usize, settings.nodes as usize);
-        Registers { clients, nodes, groups: HashMap::new(), open: HashMap::new(), next_key: 0 }
+        Registers {
+            clients,
+            nodes,
+            groups: HashMap::new(),
+            open: HashMap::new(),
+            next_key: 0,
+            written: BTreeSet::new(),
+        }
     }
 
     /// Counts an operation of a client, and returns its key.
@@ -131,7 +157,7 @@ impl Generator for Registers {
         let reads = is_first && (client + self.nodes < self.clients || rng.random());
         let [from, to] = [(); 2].map(|()| rng.random_range(0..5));
         let op = if reads {
-            Op::new("read", ()).returning(Shape::VALUE)
+            read()
         } else if rng.random_ratio(1, 3) {
             Op::write("write", to)
         } else {
@@ -141,10 +167,21 @@ impl Generator for Registers {
     }
 
     fn complete(&mut self, client: usize, operation: &Op, completion: &Completion) -> Option<Op> {
+        if completion.is_ok() && !operation.is_read() {
+            self.written.extend(operation.key.as_u64());
+        }
         let register = &mut self.groups.get_mut(&(client / (2 * self.nodes)))?[self.open.remove(&client)?];
         let is_unknown = matches!(completion, Completion::Unknown(_)) && !operation.is_read();
         register.open -= 1;
         register.unknown += u32::from(is_unknown && operation.key == register.key);
         None
     }
+
+    fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
+        Ok(self.written.iter().map(|&key| read().on(key)).collect())
+    }
+}
+
+fn read() -> Op {
+    Op::new("read", ()).returning(Shape::VALUE)
 }

@@ -7,6 +7,8 @@ use serde_json::Value;
 use super::message;
 use crate::integers::find_lookalike;
 
+/// The error with which a node answers a read of an absent key.
+pub(super) const NO_SUCH_KEY: &str = "key-does-not-exist";
 /// The errors that mean that an operation did not happen. After any other, it may have.
 const DEFINITE_ERRORS: [(i64, &str); 9] = [
     (1, "node-not-found"),
@@ -14,7 +16,7 @@ const DEFINITE_ERRORS: [(i64, &str); 9] = [
     (11, "temporarily-unavailable"),
     (12, "malformed-request"),
     (14, "abort"),
-    (20, "key-does-not-exist"),
+    (20, NO_SUCH_KEY),
     (21, "key-already-exists"),
     (22, "precondition-failed"),
     (30, "txn-conflict"),
