@@ -61,7 +61,9 @@ fn a_fix_has_every_sync_that_the_state_needs() {
         ["true", "echo 1 > data; echo 1 > more; echo saved", "! grep -q saved || test -s data -a -s more"];
     let result = result(crash_test(&example, commands, "--json --fail-fast"), 10);
     let cause = &result["findings"][0]["cause"];
-    assert_eq!((&cause["syncs"], &cause["confirmed"]), (&json!(["work/data", "work/more"]), &true.into()));
+    let mut syncs: Vec<String> = serde_json::from_value(cause["syncs"].clone()).unwrap();
+    syncs.sort();
+    assert_eq!((json!(syncs), &cause["confirmed"]), (json!(["work/data", "work/more"]), &true.into()));
 }
 
 #[test]

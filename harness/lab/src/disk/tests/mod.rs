@@ -204,7 +204,10 @@ fn a_sync_on_ext4_commits_the_journal_only_as_far_as_its_file_needs() {
             ("rename f h; write g 0 b; fsync g", "g=b h=aa"),
             ("rename f h; write g 1 b; fdatasync g", "g=gb h=aa"),
             ("mkdir d; create d/h; fsync d/h; remove f", "d/h= f=aa | d/h="),
-            ("truncate f 100b; write f 1 b; create h; fsync h", "f=a100 h= | f=a10003996b h="),
+            (
+                "truncate f 100b; write f 1 b; create h; fsync h",
+                "f=a100 h= | f=a10008092 h= | f=a10003996b h=",
+            ),
             ("write f 2 bc; allocate f 3; fsync .", "f=aa0 | f=aa0c | f=aab | f=aabc"),
             (
                 "truncate f 3b; syncfs; write f 0b b; write f 2 c; fsync .",
