@@ -29,22 +29,22 @@ fn loss_and_kills_find_what_is_not_resent_or_not_stored() {
     });
 }
 
-/// The node keeps its data in memory. Every key that it has acknowledged is gone after the kill.
+/// The nodes keep their data in memory.
 #[test]
 fn a_node_that_forgets_its_keys_fails() {
-    let node = "data = {}\n\
+    let registers = "data = {}\n\
         @node.handler\nasync def read(request):\n    \
-            if request['key'] not in data: raise RpcError(20, 'absent')\n    return {'value': data[request['key']]}\n\
+            if request['key'] not in data: raise RpcError(20)\n    return {'value': data[request['key']]}\n\
         @node.handler\nasync def write(request):\n    data[request['key']] = request['value']\n\
         @node.handler\nasync def cas(request):\n    \
-            if (await read(request))['value'] != request['from']: raise RpcError(22, 'other')\n    \
+            if (await read(request))['value'] != request['from']: raise RpcError(22)\n    \
             data[request['key']] = request['to']\n";
-    let kill = "--nemesis kill --node-count 1 --time-limit 4 --rate 200 --recovery-time 0";
+    let kill = "--nemesis kill --node-count 1 --time-limit 4 --rate 200 --recovery-time 0 --seed 1";
     let weak = format!("{kill} --consistency-models read-uncommitted --max-writes-per-key 2");
     concurrently(["lin-kv", "txn-list-append", "txn-rw-register"], |fixture, workload| {
         if workload == "lin-kv" {
-            fixture.python(node);
-            fixture.test_until(&format!("-w lin-kv {kill}"), 400).exits(10);
+            fixture.python(registers);
+            fixture.test_until(&format!("-w lin-kv {kill}"), 50).exits(10);
         } else {
             let output = fixture.example_until(workload, &weak, 50).exits(10);
             assert!(output.stdout.contains("lost-write"), "{}", output.stdout);

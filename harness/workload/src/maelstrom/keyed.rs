@@ -16,6 +16,9 @@ use crate::{Context, Generator};
 const OPEN_MAX: u32 = 10;
 const OPERATIONS_MAX: u32 = 128;
 const UNKNOWN_MAX: u32 = 6;
+/// The first key is replaced once it has an acknowledged write. Even a short test then leaves a key that no later
+/// write restores, so that the final reads show its loss.
+const MARKER_KEY: u64 = 0;
 
 pub(super) const COMPLETED_LISTS: Shape =
     Shape::new("the request's list with a list or null in each read", |done, request| {
@@ -139,7 +142,9 @@ impl Registers {
             group.push(Register::default());
         }
         let register = &mut group[at];
-        if [0, OPERATIONS_MAX].contains(&register.operations) || register.unknown >= UNKNOWN_MAX {
+        let is_marked = register.key == MARKER_KEY && self.written.contains(&MARKER_KEY);
+        if is_marked || [0, OPERATIONS_MAX].contains(&register.operations) || register.unknown >= UNKNOWN_MAX
+        {
             *register = Register { key: self.next_key, open: register.open, ..Register::default() };
             self.next_key += 1;
         }
