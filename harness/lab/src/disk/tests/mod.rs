@@ -208,10 +208,10 @@ fn a_sync_on_ext4_commits_the_journal_only_as_far_as_its_file_needs() {
                 "truncate f 100b; write f 1 b; create h; fsync h",
                 "f=a100 h= | f=a10008092 h= | f=a10003996b h=",
             ),
-            ("write f 2 bc; allocate f 3; fsync .", "f=aa0 | f=aa0c | f=aab | f=aabc"),
+            ("write f 2 bc; allocate f 3; fsync .", "f=aa0 | f=aa00 | f=aa0c | f=aab | f=aab0 | f=aabc"),
             (
                 "truncate f 3b; syncfs; write f 0b b; write f 2 c; fsync .",
-                "f=a3 | f=b1a2 | f=a308189c | f=b1a208189c",
+                "f=a3 | f=b1a2 | f=a3012285 | f=b1a2012285 | f=a308189c | f=b1a208189c",
             ),
             // The write-back of new blocks may have begun before the commit, and end after it.
             ("write f 2 bc; fsync .", "f=aa | f=aa00 | f=aab | f=aab0 | f=aabc"),
