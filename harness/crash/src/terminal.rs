@@ -11,9 +11,10 @@ use nix::fcntl::OFlag;
 use nix::pty::{PtyMaster, grantpt, posix_openpt, ptsname_r, unlockpt};
 use nix::sys::termios::{SetArg, cfmakeraw, tcgetattr, tcsetattr};
 
-/// These tell programs that the terminal has no colours, and that nobody is there to turn pages.
-pub(super) const VARIABLES: [(&str, &str); 4] =
-    [("TERM", "dumb"), ("NO_COLOR", "1"), ("PAGER", "cat"), ("GIT_PAGER", "cat")];
+/// These tell programs that the terminal has no colours, and that nobody is there to turn pages. The last one also covers
+/// a Python program that prints into a pipe of the command's own.
+pub(super) const VARIABLES: [(&str, &str); 5] =
+    [("TERM", "dumb"), ("NO_COLOR", "1"), ("PAGER", "cat"), ("GIT_PAGER", "cat"), ("PYTHONUNBUFFERED", "1")];
 
 /// The side of a terminal from which its output is read. A read does not block, and returns all that was written before.
 pub(super) struct Terminal(PtyMaster);

@@ -3,6 +3,7 @@
 use ordeal_history::Verdict;
 use ordeal_history::display::{counted, printable};
 use ordeal_output::checks::{Check, Checks};
+use ordeal_output::exit::Cause;
 use ordeal_system::external::commands::Kind;
 
 use super::require::Required;
@@ -28,6 +29,9 @@ pub(super) fn of_histories(checks: &mut Checks, check: &RunCheck, evidence: &str
             Some(reason) => checks.miss(Check::History, reason),
             None => checks.hold(Check::History, evidence.trim_start_matches("valid: ")),
         },
+    }
+    for problem in check.problems.iter().filter(|problem| problem.cause == Cause::Undecided) {
+        checks.miss(Check::History, &problem.text);
     }
     // Only the history shows whether the writes were still there.
     if checks.has_held(Check::Durability) && !checks.has_held(Check::History) {
