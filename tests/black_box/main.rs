@@ -54,6 +54,7 @@ mod own_models;
 mod peer_results;
 mod power;
 mod rare_states;
+mod reference;
 mod released_data;
 mod repairs;
 mod report;

@@ -1,0 +1,6 @@
+//! Ordeal's verdicts on the reference server of `tests/reference`, compared with the server's own record of each run.
+
+mod agreement;
+mod draw;
+mod effects;
+mod run;
