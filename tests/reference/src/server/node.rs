@@ -24,7 +24,7 @@ const TICK: Duration = Duration::from_millis(50);
 const RETRY_TICKS: u64 = 4;
 const REQUEST_TIMEOUT_TICKS: u64 = 30;
 /// A wait that lasts this long, instead of a tick, shows that the process was frozen.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MIN: Duration = Duration::from_millis(300);
 /// How long a defect answers reads from an old state, which it leaves as it is meanwhile.
 const STALE_TICKS: u64 = 10;
 /// A node that can apply this many entries at once has been behind.

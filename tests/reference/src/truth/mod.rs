@@ -103,7 +103,7 @@ impl Truth {
         let mut truth = Truth { acknowledged_writes: requests.acknowledged_writes(), ..Truth::default() };
         let mut replicas: BTreeMap<NodeId, Replica<'_>> = BTreeMap::new();
         let mut impaired = BTreeSet::new();
-        for &Record { node, time_ms, ref event } in records {
+        for (position, &Record { node, time_ms, ref event }) in records.iter().enumerate() {
             let replica = replicas.entry(node).or_default();
             let is_settled = time_ms + SETTLE_TIME_MS <= end_ms;
             match event {
@@ -126,7 +126,10 @@ impl Truth {
                     let log_line = log_line.clone();
                     truth.effects.push(Effect { defect: *defect, node, time_ms, fault: *fault, log_line });
                 }
-                Event::Impaired(true) if is_settled => {
+                // A node that is impaired before the workload begins cannot be told from one that has another job.
+                Event::Impaired(true)
+                    if is_settled && requests.first_write.is_some_and(|first| first < position) =>
+                {
                     impaired.insert(node);
                 }
                 Event::Impaired(_) => {

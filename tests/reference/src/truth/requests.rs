@@ -34,7 +34,8 @@ impl Request<'_> {
 pub(super) struct Requests<'a> {
     by_id: BTreeMap<RequestId, Request<'a>>,
     writes_by_key: BTreeMap<&'a str, Vec<(RequestId, Write)>>,
-    /// The arrival of the workload's last write.
+    /// The arrivals of the workload's first and last write.
+    pub(super) first_write: Option<Position>,
     pub(super) last_write: Position,
 }
 
@@ -61,6 +62,7 @@ impl<'a> Requests<'a> {
                     }
                     for (key, write) in &access.writes {
                         requests.writes_by_key.entry(key).or_default().push((*id, *write));
+                        requests.first_write.get_or_insert(position);
                         requests.last_write = position;
                     }
                     requests.by_id.insert(*id, request);

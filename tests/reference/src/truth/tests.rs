@@ -97,8 +97,9 @@ fn only_provable_harm_is_an_exposure() {
         ("a duplicate", &[add, Reapply, read, read], &[ImpossibleRead]),
         ("a refused write", &[Put(Write::Insert, Answer::Refused), read, read], &[ImpossibleRead]),
         ("a garbled read", &[Read(Answer::Impossible), read], &[ImpossibleRead]),
-        ("a lasting impairment", &[Impair, Wait, read], &[LastingImpairment]),
-        ("an impairment that a restart cures", &[Impair, Wait, Restart, read], &[]),
+        ("a lasting impairment", &[put, Impair, Wait, read], &[LastingImpairment]),
+        ("an impairment from the beginning", &[Impair, Wait, put, read], &[]),
+        ("an impairment that a restart cures", &[put, Impair, Wait, Restart, Reapply, read], &[]),
         ("a crash", &[Crash, Wait, Restart], &[Harm::Crash]),
         ("a crash as the run ends", &[read, Crash], &[]),
     ];
