@@ -10,7 +10,7 @@ use ordeal_base::node_id::NodeId;
 use ordeal_system::NodeRole;
 use ordeal_workload::Sample;
 
-use super::abilities::Ability;
+use super::abilities::{Abilities, Ability};
 use super::{Check, LONG_WAIT};
 
 /// How long the nodes of a new cluster get to show what they can do, on top of the time of their start.
@@ -42,7 +42,45 @@ impl Check<'_> {
         }
         (self.state.baseline, self.state.pids) = (self.survey.shown.clone(), self.survey.pids.clone());
         nodes.iter().for_each(|&node| _ = self.state.baseline.add(Ability::Runs, node));
+        self.keep_simultaneous_readers();
         Ok(())
+    }
+
+    /// Leaves in the baseline only as many readers as answer in one poll. If only the leader reads and has changed
+    /// meanwhile, two nodes have shown that ability, but never at the same time.
+    fn keep_simultaneous_readers(&mut self) {
+        let is_read = |ability| matches!(ability, Ability::Reads | Ability::ShowsWrites);
+        let nodes = self.cluster.nodes();
+        let readers = self.state.baseline.count(Ability::Reads);
+        if readers <= 1 {
+            return;
+        }
+        let began = Instant::now();
+        let (least, most) = self.baseline_times();
+        let mut best = Abilities::default();
+        for polls in 1.. {
+            self.survey.shown.retain(|ability, _| !is_read(ability));
+            self.poll(nodes, nodes);
+            if self.survey.shown.count(Ability::Reads) > best.count(Ability::Reads) {
+                best = self.survey.shown.clone();
+            }
+            let count = best.count(Ability::Reads);
+            let limit = if polls < POLLS_MIN || count == 0 { most } else { least };
+            if count >= readers || began.elapsed() >= limit || (self.give_up)() {
+                break;
+            }
+            self.pause();
+        }
+        if (1..readers).contains(&best.count(Ability::Reads)) {
+            self.state.baseline.retain(|ability, _| !is_read(ability));
+            for &node in nodes {
+                for ability in [Ability::Reads, Ability::ShowsWrites] {
+                    if best.has(ability, node) {
+                        self.state.baseline.add(ability, node);
+                    }
+                }
+            }
+        }
     }
 
     /// If no probe can read, waits until the clients get answers, and notes the nodes that give them.
