@@ -76,7 +76,13 @@ impl<R: Read> Forms<R> {
             if self.is_exhausted || parser.position.at + LOOKAHEAD_BYTES <= self.buffer.len() {
                 let is_last_json_line =
                     self.is_exhausted && matches!((self.syntax, wrapper), (Syntax::Json, Wrapper::None));
-                if parsed.is_err() && is_last_json_line && is_torn(&self.buffer[self.position.at..]) {
+                // A file with nothing before that line is no history at all.
+                let follows_entry = !matches!(self.wrapper, Wrapper::Undecided);
+                if parsed.is_err()
+                    && is_last_json_line
+                    && follows_entry
+                    && is_torn(&self.buffer[self.position.at..])
+                {
                     self.torn = Some(start);
                 }
                 (self.position, self.wrapper) = (parser.position, wrapper);
