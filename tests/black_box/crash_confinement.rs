@@ -83,7 +83,8 @@ fn no_command_changes_a_real_file_and_each_path_is_named() {
             let [setup, run, check] = &commands;
             let args =
                 ["crash-test", "--states=5", "--json", "--setup", setup, "--run", run, "--check", check];
-            let result = result(run_as(user, &example, &real, &args), 0);
+            // What the set-up changes outside is in no state. No power loss would spare /dev/shm, and a check is not recorded.
+            let result = result(run_as(user, &example, &real, &args), if stage == 0 { 11 } else { 0 });
             assert_eq!(real.state(), before, "{user} {parent}");
             let page = example.read("ordeal-runs/crash-tests/latest/report.html");
             let text = example.run("show crash-tests/latest").stdout;

@@ -115,7 +115,9 @@ fn a_bug_between_two_roles_is_found() {
     example.write("faults", &timed_episodes("set faults partition", &["cut-roles"; 8]));
     let line = "run --system system.toml --schedule faults --failover 300ms --time 4s --seed 1";
     let output = example.run(line).exits(10).stdout;
-    assert!(output.contains("proxy: n1 n2; store: n3") && output.contains("Stale read"), "{output}");
+    assert!(output.contains("proxy: n1 n2; store: n3"), "{output}");
+    // On a busy machine the proxies also fall back in the final reads, and the headline is then a loss.
+    assert!(example.json("show", 0)["diagnosis"]["counts"]["stale read"].as_u64() > Some(0), "{output}");
 }
 
 #[test]

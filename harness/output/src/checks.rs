@@ -165,12 +165,13 @@ impl fmt::Display for Check {
 
 impl fmt::Display for CheckResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let status = match self.status {
-            Status::Held => "held",
-            Status::NotEvaluated => "not evaluated",
-            Status::Failed => "failed",
-        };
-        write!(f, "{}: {status}: {}", self.check, self.detail)
+        let CheckResult { check, status, detail } = self;
+        match status {
+            Status::Held => write!(f, "{check}: held: {detail}"),
+            Status::NotEvaluated => write!(f, "{check}: not evaluated: {detail}"),
+            // Its problem is printed anyway.
+            Status::Failed => write!(f, "{check}: failed"),
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use ordeal_base::text::printable;
 use ordeal_cluster::Cluster;
 use ordeal_history::display::counted;
 use ordeal_output::checks::Check;
+use ordeal_system::external::jobs::effects_dir;
 
 use super::Run;
 
@@ -46,11 +47,13 @@ impl Run<'_> {
         let acknowledged = format!("{writes} acknowledged writes");
         if syncs * WRITES_PER_SYNC_MAX < writes {
             let bytes_min = writes / cluster.nodes().len() as u64;
-            let proof = match file_outside(cluster, self.session.dir.path(), baseline.began, bytes_min) {
+            let proof = match file_outside(cluster, &self.session.dir.nodes(), baseline.began, bytes_min) {
                 Some(path) => Some(format!("a node writes to {}", printable(&path.to_string_lossy()))),
                 None if syncs > 0 => None,
                 None if losses.has_hit_all_nodes => Some(format!("{acknowledged} survived without any sync")),
-                None if !losses.has_met_changes => Some(format!("{acknowledged} left it unchanged")),
+                None if !losses.has_met_changes && writes_other_files(cluster) => {
+                    Some(format!("{acknowledged} changed only other files"))
+                }
                 None => None,
             };
             if let Some(proof) = proof {
@@ -69,20 +72,31 @@ fn syncs(cluster: &Cluster) -> u64 {
 }
 
 /// Returns a file that a node is writing beyond the reach of a power loss, and that is large enough to hold its data.
-fn file_outside(cluster: &Cluster, run_dir: &Path, since: SystemTime, bytes_min: u64) -> Option<PathBuf> {
-    let run_dir = fs::canonicalize(run_dir).ok()?;
+fn file_outside(cluster: &Cluster, nodes_dir: &Path, since: SystemTime, bytes_min: u64) -> Option<PathBuf> {
+    let effects = effects_dir(&fs::canonicalize(nodes_dir).ok()?);
     let mut nodes = cluster.all_nodes();
     nodes.retain(|&node| cluster.disks().syncs(node).is_some());
     for pid in nodes.into_iter().flat_map(|node| cluster.processes().own_pids(node)) {
         for link in written_files(pid).unwrap_or_default() {
             let (Ok(path), Ok(file)) = (fs::read_link(&link), fs::metadata(&link)) else { continue };
             let has_changed = file.modified().is_ok_and(|modified| modified > since);
-            if file.is_file() && has_changed && file.len() >= bytes_min && !path.starts_with(&run_dir) {
+            // The harness itself has nodes report the effects of jobs and their assertions in files.
+            let is_report = path.starts_with(&effects) || path.ends_with("sdk.jsonl");
+            if file.is_file() && has_changed && file.len() >= bytes_min && !is_report {
                 return Some(path);
             }
         }
     }
     None
+}
+
+/// Returns whether a node that serves clients has written to a real disk, and so does not keep its data only in memory.
+fn writes_other_files(cluster: &Cluster) -> bool {
+    let mut pids = cluster.serving_nodes().into_iter().flat_map(|node| cluster.processes().own_pids(node));
+    pids.any(|pid| {
+        let counters = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+        counters.lines().any(|line| line.strip_prefix("write_bytes: ").is_some_and(|bytes| bytes != "0"))
+    })
 }
 
 /// Returns the links to the files that a process has open for writing. It leaves out those that have no name, and those

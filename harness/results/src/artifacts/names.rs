@@ -6,7 +6,6 @@
 
 use std::cmp::Reverse;
 
-use ordeal_output::checks::Status;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::NodeNames;
 
@@ -62,15 +61,7 @@ impl RunResult {
             _ => of_history(&summary.sentence),
         };
         for check in &mut summary.checks {
-            check.detail = match check.status {
-                // A failure has the words of its problem.
-                Status::Failed => {
-                    let problem =
-                        self.problems.iter().find(|problem| problem.kind.check() == Some(check.check));
-                    problem.map_or_else(|| check.detail.clone(), Problem::headline)
-                }
-                Status::Held | Status::NotEvaluated => of_history(&check.detail),
-            };
+            check.detail = of_history(&check.detail);
         }
         for anomaly in &mut summary.anomalies {
             anomaly.sentence = of_history(&anomaly.sentence);

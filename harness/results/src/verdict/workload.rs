@@ -25,6 +25,9 @@ use super::rules::{Rules, measure};
 use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
 use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary, further_anomaly_problem, spans};
 
+/// A workload that runs beside the first must have a verdict once it has completed this many operations.
+const SIDE_OPERATIONS_MIN: usize = 200;
+
 /// The result of checking the histories of a run.
 pub(super) struct RunCheck {
     /// The history of the run's own workload, with the verdict of all.
@@ -186,6 +189,10 @@ impl RunCheck {
         let headline = format!("{name} workload: {}", other.headline);
         match (other.checked.report.verdict, self.checked.report.verdict) {
             (Verdict::Valid, _) => self.valid_sides.push(name.to_owned()),
+            // The user has not asked for this workload, so too little of it only means that the run tried less.
+            (Verdict::Unknown, _) if other.checked.report.counts.ok < SIDE_OPERATIONS_MIN => {
+                self.checked.warnings.push(headline);
+            }
             (Verdict::Unknown, _) => self.undecided_sides.push(headline.replacen("unknown: ", "", 1)),
             (Verdict::Invalid, Verdict::Invalid) => {
                 self.problems.push(match other.anomalies.first() {

@@ -128,7 +128,8 @@ pub fn effects_file(cluster: &Path, node: NodeId) -> PathBuf {
     effects_dir(cluster).join(node.to_string())
 }
 
-fn effects_dir(cluster: &Path) -> PathBuf {
+/// Returns the directory in which the nodes of a cluster report the effects of jobs.
+pub fn effects_dir(cluster: &Path) -> PathBuf {
     cluster.join("effects")
 }
 

@@ -129,7 +129,7 @@ fn a_key_without_a_final_read_is_not_reported_valid() {
     let unread = "c1 0-5 x: write a\nc2 1-2 x: read -";
     assert_eq!(outcome(&check_durability(&history(unread), None)), "unknown");
     let analysis = check_durability(&history(&format!("{unread}\nc2 6-7 y: read -")), None);
-    assert_eq!((outcome(&analysis).as_str(), analysis.warnings.len()), ("valid", 1));
+    assert_eq!(outcome(&analysis), "unknown", "another key has one");
 }
 
 #[test]
@@ -189,8 +189,22 @@ fn one_order_must_explain_all_keys() {
         ("valid", "c1 0-1 x: write a; c1 2-3 y: write b; c2 4-5 x: read -; c2 6-7 y: read b"),
         ("valid", "c1 0-1 write a unknown; c1 2-3 read -; c1 4-5 read a; c2 6-7 read -"),
     ];
-    for (expected, script) in cases {
-        let script = format!("{script}; c9 100-101 z: read -");
+    let two_keys = "x: read a; c9 102-103 y: read b";
+    let final_reads = [
+        two_keys,
+        two_keys,
+        two_keys,
+        "read b",
+        "read a",
+        "read a,b,",
+        "read a",
+        "read a",
+        two_keys,
+        "read a",
+    ];
+    assert_eq!(cases.len(), final_reads.len());
+    for ((expected, script), final_read) in cases.into_iter().zip(final_reads) {
+        let script = format!("{script}; c9 100-101 {final_read}");
         assert_outcomes(Consistency::Sequential, &[(expected, &script)]);
         assert_outcomes(Consistency::Durable, &[("valid", &script)]);
     }
