@@ -23,7 +23,7 @@ use ordeal_workload::Observers;
 use ordeal_workload::node_writes::NodeWrites;
 
 use super::Run;
-use super::monitor::leaders::{CLAIM_LIFETIME_NS, Excess};
+use super::monitor::leaders::Excess;
 use super::recovery::client_setup;
 
 /// The wait in a run that has failed already. It is also the timeout of a probe.
@@ -124,7 +124,7 @@ impl Run<'_> {
         });
     }
 
-    /// Polls until no group has too many leaders, or until `patience` has passed since the last fault.
+    /// Polls until no group has too many leaders, or until those repeat their claims `patience` after the last fault.
     fn lasting_leaders(
         &self,
         cluster: &Cluster,
@@ -134,14 +134,12 @@ impl Run<'_> {
     ) -> Vec<Excess> {
         let Some(first_fault) = faults.first else { return Vec::new() };
         let first_fault_ns = nanos(first_fault - self.session.origin);
-        // By then, each claim that is left has been repeated during this wait.
-        let confirmed = Instant::now() + Duration::from_nanos(CLAIM_LIFETIME_NS);
-        let deadline = confirmed.max(faults.healed + patience);
+        let deadline_ns = nanos(faults.healed + patience - self.session.origin).max(self.session.now_ns());
         let _wait = cluster.supervisor().waits().begin("an old leader to step down");
         loop {
             self.poll_status(cluster);
             let excesses = self.monitor.leader_excesses(nodes, first_fault_ns, self.session.now_ns());
-            if excesses.is_empty() || Instant::now() > deadline {
+            if excesses.iter().all(|excess| excess.confirmed_ns > deadline_ns) {
                 return excesses;
             }
             if self.session.interrupt.is_requested() {
@@ -152,7 +150,7 @@ impl Run<'_> {
     }
 
     fn describe_leaders(&self, excess: Excess) -> Warning {
-        let Excess { group, leaders, since_ns, count_before } = excess;
+        let Excess { group, leaders, since_ns, count_before, .. } = excess;
         let has_groups = self.spec.settings().groups > 1 || group == 0;
         let message = format!(
             "{} leaders{} from {} to the end ({}), but {count_before} before the faults",

@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ordeal_base::node_id::NodeId;
 use ordeal_system::GroupView;
 
-/// A claim counts for this long after its last answer. A probe may time out, and a node that has stepped down may no
-/// longer answer at all.
-pub(crate) const CLAIM_LIFETIME_NS: u64 = 1_500_000_000;
+/// Two claims that were last repeated within this time count as simultaneous.
+const OVERLAP_NS: u64 = 1_500_000_000;
+/// A node that has stepped down may no longer answer at all. But the probes of a busy machine time out too, so only a
+/// silence this long withdraws a claim.
+const SILENCE_NS: u64 = 10_000_000_000;
 
 #[derive(Default)]
 pub(super) struct Leaders {
@@ -27,6 +29,8 @@ pub(crate) struct Excess {
     /// When the last of them began to lead.
     pub(crate) since_ns: u64,
     pub(crate) count_before: usize,
+    /// The last time since which more than that many have repeated their claim.
+    pub(crate) confirmed_ns: u64,
 }
 
 struct Claim {
@@ -51,7 +55,7 @@ impl Leaders {
         }
         let since_ns = old.as_ref().map_or(now_ns, |old| old.since_ns);
         self.claims.insert((group, node), Claim { term, since_ns, confirmed_ns: now_ns });
-        let count = self.current(group, now_ns).count();
+        let count = self.claims_since(group, now_ns.saturating_sub(OVERLAP_NS)).count();
         if count > self.most_before(group, u64::MAX) {
             self.peaks.push(Peak { group, at_ns: now_ns, count });
         }
@@ -64,21 +68,22 @@ impl Leaders {
         for group in BTreeSet::from_iter(self.claims.keys().map(|(group, _)| *group)) {
             // The first election may have come after the first fault.
             let count_before = self.most_before(group, first_fault_ns).max(1);
-            let mut excess = Excess { group, leaders: Vec::new(), since_ns: 0, count_before };
-            for (node, claim) in self.current(group, now_ns).filter(|(node, _)| nodes.contains(node)) {
-                excess.leaders.push(node);
-                excess.since_ns = excess.since_ns.max(claim.since_ns);
-            }
-            if excess.leaders.len() > count_before {
-                excesses.push(excess);
+            let mut claims = Vec::from_iter(self.claims_since(group, now_ns.saturating_sub(SILENCE_NS)));
+            claims.retain(|(node, _)| nodes.contains(node));
+            let mut confirmations = Vec::from_iter(claims.iter().map(|(_, claim)| claim.confirmed_ns));
+            confirmations.sort_unstable();
+            if let Some(&confirmed_ns) = confirmations.iter().rev().nth(count_before) {
+                let leaders = claims.iter().map(|(node, _)| *node).collect();
+                let since_ns = claims.iter().map(|(_, claim)| claim.since_ns).max().unwrap_or(0);
+                excesses.push(Excess { group, leaders, since_ns, count_before, confirmed_ns });
             }
         }
         excesses
     }
 
-    fn current(&self, group: u32, now_ns: u64) -> impl Iterator<Item = (NodeId, &Claim)> {
+    fn claims_since(&self, group: u32, since_ns: u64) -> impl Iterator<Item = (NodeId, &Claim)> {
         let claims = self.claims.range((group, NodeId(0))..=(group, NodeId(u32::MAX)));
-        let alive = claims.filter(move |(_, claim)| now_ns <= claim.confirmed_ns + CLAIM_LIFETIME_NS);
+        let alive = claims.filter(move |(_, claim)| claim.confirmed_ns >= since_ns);
         alive.map(|((_, node), claim)| (*node, claim))
     }
 
@@ -112,11 +117,12 @@ mod tests {
 
     #[test]
     fn only_more_leaders_than_before_the_faults_are_an_excess() {
-        let cases: [(&str, &str, &[u32]); 7] = [
+        let cases: [(&str, &str, &[u32]); 8] = [
             ("a split brain", "Lff Lff -Lf LLf LLf", &[1, 2]),
             ("a probe times out once", "Lff Lff LLf L-f", &[1, 2]),
             ("a handover", "Lff Lff -Lf LLf fLf", &[]),
-            ("the old leader no longer answers", "Lff Lff -Lf -Lf", &[]),
+            ("the old leader no longer answers", "Lff Lff -Lf -Lf -Lf -Lf -Lf -Lf -Lf -Lf -Lf -Lf -Lf", &[]),
+            ("all probes time out for a while", "Lff Lff LLf --- --- --- ---", &[1, 2]),
             ("two shards, one elected late", "Lff LLf -LL fLL", &[]),
             ("a split brain in one of two shards", "LLf LLf -LL LLL", &[1, 2, 3]),
             ("a late first election", "fff fff Lff", &[]),
