@@ -266,9 +266,10 @@ fn full(run: &RunResult) -> String {
     {
         row(label, &value);
     }
-    let mut label = "checks";
-    for check in summary.checks.iter().filter(|_| has_begun) {
-        row(std::mem::take(&mut label), &one_line(&check.to_string()));
+    if has_begun {
+        for (at, check) in summary.checks.iter().enumerate() {
+            row(if at == 0 { "checks" } else { "" }, &one_line(&check.to_string()));
+        }
     }
     row("run", &summary.dir);
     let outcome = run.outcome();

@@ -129,7 +129,8 @@ impl Run<'_> {
             session.report(Problem::of(cause_of(&error), explain(&error)));
         }
         // An exit that the system file allows is no crash, but a node that does nothing else has not recovered.
-        if let Some(node) = cluster.supervisor().lost().first().filter(|_| !session.has_problems())
+        if !session.has_problems()
+            && let Some(node) = cluster.supervisor().lost().first()
             && cluster.supervisor().keeps_exiting(*node)
         {
             session.report_unavailable(format!("{node} did not recover: it exits after each start"));
