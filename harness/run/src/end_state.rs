@@ -30,6 +30,10 @@ use super::recovery::client_setup;
 const SHORT_WAIT: Duration = Duration::from_secs(3);
 /// A node must refuse at least so many probes.
 const REFUSALS_MIN: usize = 2;
+/// One late or partial answer can look like a leader that has stepped down. So many polls in a row must find no extra
+/// leader, and more once one has.
+const CLEAN_POLLS_MIN: usize = 3;
+const CLEAN_POLLS_AFTER_EXCESS_MIN: usize = 10;
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The time that the faults of a run span.
@@ -136,17 +140,21 @@ impl Run<'_> {
         let first_fault_ns = nanos(first_fault - self.session.origin);
         let deadline_ns = nanos(faults.healed + patience - self.session.origin).max(self.session.now_ns());
         let _wait = cluster.supervisor().waits().begin("an old leader to step down");
-        loop {
+        let mut polls_left = CLEAN_POLLS_MIN;
+        while polls_left > 0 && !self.session.interrupt.is_requested() {
             self.poll_status(cluster);
             let excesses = self.monitor.leader_excesses(nodes, first_fault_ns, self.session.now_ns());
+            if excesses.is_empty() {
+                polls_left -= 1;
+                continue;
+            }
             if excesses.iter().all(|excess| excess.confirmed_ns > deadline_ns) {
                 return excesses;
             }
-            if self.session.interrupt.is_requested() {
-                return Vec::new();
-            }
+            polls_left = CLEAN_POLLS_AFTER_EXCESS_MIN;
             std::thread::sleep(POLL_PAUSE);
         }
+        Vec::new()
     }
 
     fn describe_leaders(&self, excess: Excess) -> Warning {

@@ -22,6 +22,13 @@ fn replicas_that_never_sync_a_log_at_a_fixed_path_do_not_pass() {
 
 #[test]
 #[ignore = "long"]
+fn two_leaders_fail_although_their_replies_come_in_pieces() {
+    let settings = ["defects=two-leaders", "quirks=splits-replies"];
+    assert_exits(&settings, "set time 1s\n0 on answer 50: kill all for 0.2\n", 12);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_sole_reader_that_changes_before_the_first_fault_is_not_blamed() {
     let settings = ["quirks=leader-resigns,followers-refuse-reads"];
     assert_exits(&settings, "set time 1s\n0 on answer 50: kill n2 for 0.2\n", 0);

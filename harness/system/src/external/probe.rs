@@ -18,6 +18,8 @@ use super::{ExternalSystem, child, excerpt};
 
 /// How long a TCP probe waits for more bytes once the reply has begun.
 const QUIET_TIME: Duration = Duration::from_millis(20);
+/// The same for a reply that has paused within a line, of which more is likely to come.
+const MID_LINE_QUIET_TIME: Duration = Duration::from_millis(200);
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// The reply of a node that could be reached.
@@ -95,13 +97,15 @@ impl ExternalSystem {
         }
         let mut reply = Reply { text: String::new(), failure: None, expect };
         let mut buffer = [0; 4096];
+        let deadline = socket.deadline();
         while reply.check().is_err() && reply.text.len() < REPLY_BYTES_MAX {
             match socket.read(&mut buffer) {
                 Err(error) if reply.text.is_empty() => return Err(error).context(format!("read {address}")),
                 Ok(0) | Err(_) => break,
                 Ok(count) => reply.text += &String::from_utf8_lossy(&buffer[..count]),
             }
-            socket.set_deadline(socket.deadline().min(Instant::now() + QUIET_TIME));
+            let quiet_time = if reply.text.ends_with('\n') { QUIET_TIME } else { MID_LINE_QUIET_TIME };
+            socket.set_deadline(deadline.min(Instant::now() + quiet_time));
         }
         Ok(reply)
     }
