@@ -3,6 +3,7 @@
 
 pub mod files;
 pub mod latch;
+pub mod log_line;
 pub mod mask;
 pub mod node_id;
 pub mod rng;
