@@ -83,7 +83,7 @@ fn a_crash_is_named_by_its_trace_and_leaves_the_verdict_of_the_commands() {
     assert_eq!(summary["verdict"], "valid", "{summary}");
     let problem = &summary["problems"][0];
     assert_eq!([&problem["kind"], &problem["node"]], [&serde_json::json!("crash"), &1.into()], "{problem}");
-    assert_eq!(problem["signature"], "cluster failure: a node exited, exit code 1: KeyError: 'order'");
+    assert_eq!(problem["signature"], "cluster failure: a node exited: KeyError: 'order', at step");
 }
 
 #[test]

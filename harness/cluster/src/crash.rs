@@ -2,16 +2,14 @@
 
 use std::time::Instant;
 
-use ordeal_base::mask::{template_within, without_colours};
+use ordeal_base::mask::without_colours;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::text::end;
-use ordeal_output::problem::signature::{exit_reason, normalize, panic_site, signature};
+use ordeal_output::problem::fatal_line::{self, Ending};
+use ordeal_output::problem::signature::{exit_symptom, former_exit_reason, normalize, panic_site};
 use ordeal_output::problem::{LOG_BYTES_MAX, Problem, ProblemKind};
 use ordeal_system::{FatalSignal, stack_trace};
 
-const SEVERE_LEVELS: [&str; 4] = ["ERROR", "FATAL", "PANIC", "CRITICAL"];
-/// An error that is followed by more lines than this is probably not the reason for an exit.
-const SHUTDOWN_LINES_MAX: usize = 3;
 /// The part of a log that is searched for a panic.
 const SEARCHED_BYTES_MAX: usize = 16 << 10;
 
@@ -88,48 +86,35 @@ impl Crash {
         let signal = signal.map(|signal| format!("{signal}, ")).unwrap_or_default();
         let moment = if self.was_starting { ", while starting" } else { "" };
         let message = format!("{node} exited unexpectedly: {signal}{cause}{moment}");
-        let mut problem = Problem::new(ProblemKind::Crash, message).quoting(self.explanation());
         // The end of a long stack trace says little, so its summary follows it.
         let log = self.log.as_deref().unwrap_or_default();
-        let with_trace = format!("{log}{}", self.trace.as_deref().unwrap_or_default());
-        problem.log = Some(end(&with_trace, LOG_BYTES_MAX).to_owned());
+        let separator = if log.ends_with('\n') || self.trace.is_none() { "" } else { "\n" };
+        let output = format!("{log}{separator}{}", self.trace.as_deref().unwrap_or_default());
+        let mut problem = Problem::new(ProblemKind::Crash, message).quoting(self.explanation(&output));
+        problem.log = Some(end(&output, LOG_BYTES_MAX).to_owned());
         problem.node = Some(*node);
         if let Some(site) = panic_site(log) {
             return problem.with_symptom(&site);
         }
         let plain = format!("a node exited, {cause}");
-        let full = format!("{plain}{}", exit_reason(&self.last_lines));
-        // An exit code or a signal is constant, but a log line that matched a pattern has times and ids.
+        let former = problem.with_symptom(&format!("{plain}{}", former_exit_reason(&self.last_lines)));
         if self.source == Source::Exit {
-            return problem.with_symptom(&full);
+            return former.with_new_symptom(&exit_symptom(cause, &output));
         }
-        problem.aliases = vec![signature(problem.cause, &plain), signature(problem.cause, &full)];
-        problem.with_symptom(&normalize(&plain))
+        // The cause is a log line that matched a pattern, which has times and ids.
+        former.with_new_symptom(&plain).with_new_symptom(&normalize(&plain))
     }
 
-    /// Returns whether it adds nothing to an earlier crash: it has the same signature, signal and explanation.
+    /// Returns whether it adds nothing to an earlier crash: it has the same signature and signal.
     pub fn repeats(&self, earlier: &Crash) -> bool {
-        self.problem().has_signature(&earlier.problem().signature)
-            && self.signal == earlier.signal
-            && template_within(self.explanation(), usize::MAX)
-                == template_within(earlier.explanation(), usize::MAX)
+        self.problem().signature == earlier.problem().signature && self.signal == earlier.signal
     }
 
-    /// Returns the summary of its stack trace, or else the line of output that explains most.
-    fn explanation(&self) -> &str {
-        let last_lines = &self.last_lines;
-        let starts = ["error: ", "panic: ", "fatal error: ", "Caused by: ", "java."];
-        let error = last_lines.iter().rfind(|line| starts.iter().any(|start| line.starts_with(start)));
-        let last = last_lines.iter().rfind(|line| !line.trim().is_empty());
-        // Of the errors that a server logs as it gives up, the first has the reason.
-        let is_severe = |line: &&String| {
-            line.split(|it: char| !it.is_ascii_alphabetic()).any(|word| SEVERE_LEVELS.contains(&word))
-        };
-        let ending = last_lines.iter().rev().enumerate().skip_while(|(_, line)| !is_severe(line));
-        let logged = ending.take_while(|(_, line)| is_severe(line)).collect::<Vec<_>>();
-        let is_recent = logged.first().is_some_and(|(lines_after, _)| *lines_after <= SHUTDOWN_LINES_MAX);
-        let reason = logged.last().filter(|_| is_recent).map(|(_, line)| *line);
-        self.trace.as_ref().or(error).or(reason).or(last).map_or("", String::as_str)
+    /// Returns the fatal line of `output`, or else the summary of its stack trace or its last line.
+    fn explanation<'a>(&'a self, output: &'a str) -> &'a str {
+        let fatal = fatal_line::find(&Vec::from_iter(output.lines()), Ending::of(&self.cause));
+        let last = self.last_lines.iter().rfind(|line| !line.trim().is_empty());
+        fatal.or(self.trace.as_deref()).or(last.map(String::as_str)).unwrap_or_default()
     }
 }
 
@@ -137,46 +122,60 @@ impl Crash {
 mod tests {
     use super::*;
 
+    fn crash(source: Source, cause: &str, log: &str) -> Problem {
+        let mut crash = Crash { source, ..Crash::new(NodeId(2), cause.to_owned()) };
+        crash.last_lines = log.lines().map(str::to_owned).collect();
+        crash.set_output(log);
+        crash.problem()
+    }
+
     /// `[[known]]` entries name these signatures.
     #[test]
-    fn signatures_are_those_of_earlier_releases() {
-        let signature = |source, cause: &str, log: &str| {
-            let mut crash = Crash { source, ..Crash::new(NodeId(2), cause.to_owned()) };
-            crash.last_lines = log.lines().map(str::to_owned).collect();
-            crash.set_output(log);
-            let problem = crash.problem();
-            [vec![problem.signature], problem.aliases].concat().join("\n").replace("cluster failure: ", "")
-        };
-        assert_eq!(signature(Source::Exit, "exit code 1", "bye\n"), "a node exited, exit code 1");
-        assert_eq!(
-            signature(Source::Exit, "exit code 3", "FATAL: no log 7\n"),
-            "a node exited, exit code 3: FATAL: no log #"
-        );
+    fn a_crash_has_the_signature_of_its_cause_and_those_of_earlier_releases() {
         let panic = "thread 'main' panicked at node/src/raft/log.rs:81:9:\nentry 17 is committed\n";
-        assert_eq!(
-            signature(Source::Exit, "exit code 101", panic),
-            "panic in raft/log.rs: entry # is committed"
-        );
-        let logged = "a node exited, logged: bad 7";
-        assert_eq!(
-            signature(Source::CrashLine, "logged: bad 7", ""),
-            format!("a node exited, logged: bad #\n{logged}\n{logged}")
-        );
+        let java = "java.io.EOFException\n\tat a.Log.read(Log.java:1)\nERROR Exiting JVM with code 1\n";
+        for (source, cause, log, expected) in [
+            (Source::Exit, "exit code 1", "bye\n", &["a node exited, exit code 1"][..]),
+            (
+                Source::Exit,
+                "exit code 3",
+                "FATAL: no log 7\n",
+                &["a node exited: FATAL: no log #", "a node exited, exit code 3: FATAL: no log #"],
+            ),
+            (
+                Source::Exit,
+                "exit code 1",
+                java,
+                &[
+                    "a node exited: EOFException, at Log.read",
+                    "a node exited, exit code 1: ERROR Exiting JVM with code # (EOFException)",
+                ],
+            ),
+            (Source::Exit, "exit code 101", panic, &["panic in raft/log.rs: entry # is committed"]),
+            (
+                Source::CrashLine,
+                "logged: bad 7",
+                "",
+                &["a node exited, logged: bad #", "a node exited, logged: bad 7"],
+            ),
+        ] {
+            let problem = crash(source, cause, log);
+            let names = [vec![problem.signature], problem.aliases].concat();
+            assert_eq!(names.join("\n").replace("cluster failure: ", ""), expected.join("\n"));
+        }
     }
 
     #[test]
-    fn the_explanation_is_the_first_of_the_final_errors_or_else_the_last_line() {
+    fn the_explanation_is_the_fatal_line_or_else_the_last_line() {
         for (log, expected) in [
-            ("starting|giving up|", "giving up"),
+            ("INFO starting|giving up|", "giving up"),
             (
                 "[ERROR] no peer|ready|[ERROR] corrupt record|[ERROR] Aborting|Shutdown complete",
                 "corrupt record",
             ),
             ("ERROR: no peer|a|b|c|out of memory", "out of memory"),
         ] {
-            let last_lines = log.split('|').map(str::to_owned).collect();
-            let description =
-                Crash { last_lines, ..Crash::new(NodeId(1), "exit code 1".to_owned()) }.problem().text;
+            let description = crash(Source::Exit, "exit code 1", &log.replace('|', "\n")).text;
             assert!(description.ends_with(expected), "{description}");
         }
     }

@@ -3,6 +3,7 @@
 //! The code that detects a problem creates it, and so decides its kind and its signature. The last line, the exit
 //! code, the report, a night, a replay and an export all read those fields, and never the problem's prose.
 
+pub mod fatal_line;
 mod kind;
 pub mod signature;
 
@@ -11,6 +12,7 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::text::{quote_tail, split_quote};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use self::fatal_line::Ending;
 pub use self::kind::ProblemKind;
 use self::signature::{normalize, signature};
 use crate::exit::Cause;
@@ -73,6 +75,17 @@ impl Problem {
         Problem { signature: signature(self.cause, symptom), ..self }
     }
 
+    /// Like [`with_symptom`](Self::with_symptom), for a problem that an earlier release has given its present signature.
+    #[must_use]
+    pub fn with_new_symptom(self, symptom: &str) -> Problem {
+        let former = self.signature.clone();
+        let mut problem = self.with_symptom(symptom);
+        if problem.signature != former {
+            problem.aliases.push(former);
+        }
+        problem
+    }
+
     /// Adds the last lines of a program's output.
     pub fn quoting(mut self, output: &str) -> Problem {
         let quote = quote_tail(&secrets::mask(output));
@@ -96,15 +109,24 @@ impl Problem {
         self.output.last().map_or_else(|| self.message.clone(), |line| format!("{}: {line}", self.message))
     }
 
-    /// Adds the last lines of the program's log. They explain any problem but an anomaly, so the last of them is then part
-    /// of the signature.
+    /// Adds the last lines of the program's log. They explain any problem but an anomaly, so one of them is then part
+    /// of the signature: the fatal line of a crash, or else the last.
     pub fn with_output(mut self, output: Vec<String>) -> Problem {
         self.output = output;
         let evidence = if self.kind == ProblemKind::Anomaly { &[][..] } else { &self.output };
         self.text = evidence.iter().fold(self.message.clone(), |text, line| format!("{text}\n  | {line}"));
         let last = evidence.last().map(|line| mask::template(&secrets::mask(line))).unwrap_or_default();
         let symptom = format!("{}: {last}", self.name);
-        self.with_symptom(&symptom)
+        if self.kind != ProblemKind::Crash {
+            return self.with_symptom(&symptom);
+        }
+        let lines = Vec::from_iter(self.output.iter().map(String::as_str));
+        let reason = match fatal_line::find(&lines, Ending::of(&self.message)) {
+            Some(line) => fatal_line::symptom(line),
+            None => self.message.clone(),
+        };
+        let new_symptom = format!("{}: {reason}", self.name);
+        self.with_symptom(&symptom).with_new_symptom(&new_symptom)
     }
 }
 

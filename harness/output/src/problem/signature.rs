@@ -7,6 +7,7 @@
 use ordeal_base::text::{head, one_line};
 use regex_lite::Regex;
 
+use super::fatal_line::{self, Ending};
 use crate::exit::Cause;
 use crate::secrets;
 
@@ -27,6 +28,11 @@ pub fn signature(cause: Cause, symptom: &str) -> String {
     head(&one_line(&format!("{class}: {}", secrets::mask(symptom))), SIGNATURE_CHARS_MAX)
 }
 
+/// Returns a signature without its class.
+pub fn symptom_of(signature: &str) -> &str {
+    signature.split_once(": ").map_or(signature, |(_, symptom)| symptom)
+}
+
 /// Returns the symptom of an anomaly whose data is lost.
 pub fn with_loss(anomaly: &str) -> String {
     format!("{anomaly}{LOST}")
@@ -43,9 +49,17 @@ pub fn without_values(reason: &str) -> String {
     normalize(&values.replace_all(reason, "0"))
 }
 
-/// Quotes what a node's last lines say about its exit. A JVM ends all its stack traces with the same line, so the
-/// class of the innermost exception is added.
-pub fn exit_reason(stderr_tail: &[String]) -> String {
+/// Returns the symptom of a node that has exited for this `cause`. `output` is the end of its log, and then the summary
+/// of its stack trace. One bug can end with several exit codes, so the code counts only if nothing else is known.
+pub fn exit_symptom(cause: &str, output: &str) -> String {
+    match fatal_line::find(&Vec::from_iter(output.lines()), Ending::of(cause)) {
+        Some(line) => format!("a node exited: {}", fatal_line::symptom(line)),
+        None => format!("a node exited, {cause}"),
+    }
+}
+
+/// Returns what earlier releases added to the signature of an exit. `[[known]]` entries have the ids of those.
+pub fn former_exit_reason(stderr_tail: &[String]) -> String {
     let is_fatal =
         |line: &&String| ["fatal", "error", "assert"].iter().any(|word| line.to_lowercase().contains(word));
     let line = stderr_tail.iter().rev().take(3).find(is_fatal).map(|line| format!(": {}", normalize(line)));
@@ -106,9 +120,9 @@ mod tests {
     }
 
     #[test]
-    fn exits_of_a_jvm_differ_by_their_exception() {
+    fn the_former_signature_of_a_jvm_has_its_exception() {
         let reason = |exception: &str| {
-            exit_reason(
+            former_exit_reason(
                 &[exception, "    at a.B.c(B.java:1)", "ERROR Exiting with code 1"].map(str::to_owned),
             )
         };
