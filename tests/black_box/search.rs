@@ -143,16 +143,6 @@ fn a_run_does_not_wait_in_full_for_a_failure_that_its_night_knows() {
 
 #[test]
 #[ignore = "long"]
-fn a_run_of_a_night_does_not_wait_in_full_after_its_own_crash() {
-    let Some(example) = replicas() else { return };
-    example.write("schedule", "set time 1s\n0 episode walk steps restart n2 for 1\n");
-    let mut command = example.command("run --system . --schedule schedule --set bug=crash --json");
-    let summary = json(&execute(command.env("ORDEAL_KNOWN_FAILURES", "")).exits(12).stdout);
-    assert!(summary["coverage"]["known_failure"].as_str().unwrap().contains("exit code 1"), "{summary}");
-}
-
-#[test]
-#[ignore = "long"]
 fn a_degradation_lasts_until_the_end_of_the_next_step() {
     let steps = "degrade n1 limit it cpu=70% then kill n2 then pause n3";
     let events = walk(&Example::new(), "proxy", "resources,kill,pause", steps);

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::after_failure::AfterFailure;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
 use ordeal_base::threads::{Lock, concurrently};
@@ -63,17 +64,17 @@ impl Run<'_> {
         }
         // A node on which the run has given up may still be running.
         let nodes = [cluster.supervisor().expected_nodes(), cluster.supervisor().lost()].concat();
-        let patience = self.patience(cluster);
-        for excess in self.lasting_leaders(cluster, &nodes, &faults, patience) {
+        let limit = self.wait_limit(cluster);
+        for excess in self.lasting_leaders(cluster, &nodes, &faults, limit) {
             self.report_end_state(
                 self.describe_leaders(excess),
                 "more leaders than before the faults",
-                patience,
+                limit,
             );
         }
-        let patience = self.patience(cluster);
-        if let Some(warning) = self.stopped_writers(cluster, &nodes, &faults, writes, patience) {
-            self.report_end_state(warning, "a node no longer takes writes", patience);
+        let limit = self.wait_limit(cluster);
+        if let Some(warning) = self.stopped_writers(cluster, &nodes, &faults, writes, limit) {
+            self.report_end_state(warning, "a node no longer takes writes", limit);
         }
         Ok(())
     }
@@ -95,11 +96,11 @@ impl Run<'_> {
         let _wait = cluster.supervisor().waits().begin("each node to take a write again");
         let mut nodes = cluster.supervisor().expected_nodes();
         loop {
-            let patience = self.patience(cluster);
+            let limit = self.wait_limit(cluster);
             let writes = clients.node_writes.locked();
             nodes = writes.stopped(&nodes, faults.first);
             nodes.retain(|&node| writes.of(node).is_refusing(faults.healed));
-            let is_confirmed = |&node: &NodeId| writes.of(node).refusal_time(faults.healed) >= patience;
+            let is_confirmed = |&node: &NodeId| writes.of(node).refusal_time(faults.healed) >= limit;
             if nodes.iter().all(is_confirmed) || give_up() {
                 return Ok(());
             }
@@ -109,13 +110,17 @@ impl Run<'_> {
     }
 
     /// Returns how long a wrong state may last.
-    fn patience(&self, cluster: &Cluster) -> Duration {
+    fn wait_limit(&self, cluster: &Cluster) -> Duration {
         let has_failed = self.violation_seen().is_some() || self.session.has_problems();
-        if has_failed { SHORT_WAIT } else { self.stall_limit(cluster) }
+        if has_failed && self.after_failure != AfterFailure::Finish {
+            SHORT_WAIT
+        } else {
+            self.stall_limit(cluster)
+        }
     }
 
-    fn report_end_state(&self, warning: Warning, symptom: &str, patience: Duration) {
-        if patience == SHORT_WAIT {
+    fn report_end_state(&self, warning: Warning, symptom: &str, limit: Duration) {
+        if limit == SHORT_WAIT {
             self.session.checks().miss(Check::Recovery, warning.sentence());
             self.session.warn(warning);
             return;
@@ -128,17 +133,17 @@ impl Run<'_> {
         });
     }
 
-    /// Polls until no group has too many leaders, or until those repeat their claims `patience` after the last fault.
+    /// Polls until no group has too many leaders, or until those repeat their claims `limit` after the last fault.
     fn lasting_leaders(
         &self,
         cluster: &Cluster,
         nodes: &[NodeId],
         faults: &FaultTimes,
-        patience: Duration,
+        limit: Duration,
     ) -> Vec<Excess> {
         let Some(first_fault) = faults.first else { return Vec::new() };
         let first_fault_ns = nanos(first_fault - self.session.origin);
-        let deadline_ns = nanos(faults.healed + patience - self.session.origin).max(self.session.now_ns());
+        let deadline_ns = nanos(faults.healed + limit - self.session.origin).max(self.session.now_ns());
         let _wait = cluster.supervisor().waits().begin("an old leader to step down");
         let mut polls_left = CLEAN_POLLS_MIN;
         while polls_left > 0 && !self.session.interrupt.is_requested() {
@@ -176,7 +181,7 @@ impl Run<'_> {
         nodes: &[NodeId],
         faults: &FaultTimes,
         mut writes: NodeWrites,
-        patience: Duration,
+        limit: Duration,
     ) -> Option<Warning> {
         // With several groups, a node may rightly end up leading none.
         if self.spec.settings().groups > 1 {
@@ -191,14 +196,14 @@ impl Run<'_> {
             // A standby may have taken over after the clients' last write.
             probed = cluster.serving_nodes();
             probed.retain(|node| cluster.supervisor().expected_nodes().contains(node));
-            self.probe_writes(cluster, &probed, &mut writes, faults.first, patience);
+            self.probe_writes(cluster, &probed, &mut writes, faults.first, limit);
             stopped = writes.stopped(nodes, faults.first);
         }
 
         // Without a probe, the clients must have tried for long enough. A user's workload may run out of valid writes.
         let is_builtin = self.workloads[0].builtin().is_some();
         stopped.retain(|&node| {
-            probed.contains(&node) || (is_builtin && writes.of(node).refusal_time(faults.healed) >= patience)
+            probed.contains(&node) || (is_builtin && writes.of(node).refusal_time(faults.healed) >= limit)
         });
         if self.session.interrupt.is_requested() {
             return None;
@@ -229,7 +234,7 @@ impl Run<'_> {
         nodes: &[NodeId],
         writes: &mut NodeWrites,
         first_fault: Option<Instant>,
-        patience: Duration,
+        limit: Duration,
     ) {
         let _wait = cluster.supervisor().waits().begin("each node to take a write again");
         let mut clients = Vec::new();
@@ -254,7 +259,7 @@ impl Run<'_> {
                     clients.retain(|(other, _)| other != node);
                 }
             }
-            let is_over = attempts >= REFUSALS_MIN && began.elapsed() >= patience;
+            let is_over = attempts >= REFUSALS_MIN && began.elapsed() >= limit;
             if is_over
                 || writes.stopped(nodes, first_fault).is_empty()
                 || self.session.interrupt.is_requested()

@@ -11,6 +11,7 @@
 
 #![expect(missing_docs, reason = "private to the workspace")]
 
+pub mod after_failure;
 pub mod amend;
 mod assertions;
 mod audit;
@@ -57,6 +58,7 @@ use ordeal_system::{NodeRole, System};
 use ordeal_workload::registry;
 use ordeal_workload::registry::Entry;
 
+use self::after_failure::AfterFailure;
 pub use self::capabilities::capabilities;
 use self::confined::confine;
 use self::monitor::Monitor;
@@ -75,6 +77,7 @@ struct Run<'a> {
     monitor: Monitor,
     /// The kind of the first violation that was found in a history while it was recorded.
     early_violation: OnceLock<String>,
+    after_failure: AfterFailure,
     audit: Option<audit::Audit>,
     /// Present if they are the workload.
     jobs: Option<jobs::Jobs>,
@@ -140,6 +143,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         workloads,
         monitor: Monitor::default(),
         early_violation: OnceLock::new(),
+        after_failure: AfterFailure::from_environment(),
         collector: OnceLock::new(),
         coverage: Mutex::new(Coverage { roles, speed, conditions, ..Coverage::default() }),
         executed_episodes: Mutex::default(),

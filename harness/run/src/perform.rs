@@ -24,6 +24,7 @@ use ordeal_workload::registry::Entry;
 use ordeal_workload::{Clients, Load, Part, Stopped, Tally};
 
 use super::Run;
+use super::after_failure::AfterFailure;
 use super::audit::Audit;
 use super::durability::Baseline;
 use super::monitor::invariants::have_converged;
@@ -294,8 +295,9 @@ impl Run<'_> {
         is_over: &dyn Fn() -> bool,
     ) -> anyhow::Result<bool> {
         let (session, since) = (&self.session, Instant::now());
-        let give_up =
-            || is_over() || (session.interrupt.is_requested() && since.elapsed() > INTERRUPTED_WAIT);
+        // A night decides itself how long a run may take after the end of its budget.
+        let wait = if self.after_failure == AfterFailure::Finish { Duration::MAX } else { INTERRUPTED_WAIT };
+        let give_up = || is_over() || (session.interrupt.is_requested() && since.elapsed() > wait);
         let mut check = self.recovery(cluster, None, &give_up).after(self.longest_fault()?);
         if !check.require(false) {
             return Ok(false);

@@ -248,6 +248,8 @@ impl<'a> Session<'a> {
         if !problems.contains(&problem) {
             self.screen.say(&named_problem(&self.names, &problem).text);
             problems.push(problem);
+            // This only helps if the run is killed, and its verdict has the problems anyway.
+            let _ = self.dir.write_problems(&problems);
         }
     }
 
@@ -328,13 +330,6 @@ impl<'a> Session<'a> {
 
     pub(crate) fn has_problem(&self, cause: Cause) -> bool {
         self.problems.locked().iter().any(|problem| problem.cause == cause)
-    }
-
-    /// Returns the signature of the first problem with this cause.
-    pub(crate) fn first_signature(&self, cause: Cause) -> Option<String> {
-        let problems = self.problems.locked();
-        let problem = problems.iter().find(|problem| problem.cause == cause)?;
-        Some(problem.signature.clone())
     }
 
     pub(crate) fn has_problems(&self) -> bool {

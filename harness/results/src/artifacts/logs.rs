@@ -126,7 +126,7 @@ impl RunDir {
     }
 
     /// Returns whether the log of a node has one of these texts. That is much faster than reading its lines.
-    pub(crate) fn log_contains(&self, node: &str, texts: &[&str]) -> bool {
+    pub fn log_contains(&self, node: &str, texts: &[&str]) -> bool {
         let paths = LOG_FILES.iter().map(|name| self.nodes().join(node).join(name));
         let mut logs = paths.filter(|path| path.is_file()).flat_map(fs::read);
         logs.any(|log| texts.iter().any(|text| memchr::memmem::find(&log, text.as_bytes()).is_some()))

@@ -2,7 +2,7 @@
 
 use ordeal_output::checks::{Checks, Conclusion};
 use ordeal_output::exit::Cause;
-use ordeal_output::problem::signature::{normalize, with_loss, without_values};
+use ordeal_output::problem::signature::{normalize, symptom_of, with_loss, without_values};
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_system::external::commands;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ impl RunResult {
         if problems.is_empty() {
             return Ok(());
         }
-        write_json(&self.dir.path().join(FILE), &Stored { version: VERSION, problems })
+        self.dir.write_problems(&problems)
     }
 }
 
@@ -48,13 +48,25 @@ impl Finding {
 }
 
 impl RunDir {
+    /// Stores the problems of a run, or those that it has had so far.
+    pub fn write_problems(&self, problems: &[Problem]) -> Result<(), StoreError> {
+        write_json(&self.path().join(FILE), &Stored { version: VERSION, problems: problems.to_vec() })
+    }
+
+    /// Reads the problems that a run without a verdict had when it was killed.
+    pub fn read_problems_so_far(&self) -> Vec<Problem> {
+        match read_json(&self.path().join(FILE)) {
+            Ok(Stored { version: VERSION, problems }) => problems,
+            _ => Vec::new(),
+        }
+    }
+
     /// Reads the problems behind the findings of a summary. If the run has not stored them, or its summary was
     /// edited, they are rebuilt as far as its fields allow.
     pub(super) fn read_problems(&self, summary: &Summary) -> Vec<Problem> {
-        if let Ok(Stored { version: VERSION, problems }) = read_json(&self.path().join(FILE))
-            && problems.iter().map(Finding::of).eq(summary.findings.iter().cloned())
-        {
-            return problems;
+        let stored = self.read_problems_so_far();
+        if stored.iter().map(Finding::of).eq(summary.findings.iter().cloned()) {
+            return stored;
         }
         let mut problems = Vec::new();
         for Finding { code, what } in &summary.findings {
@@ -91,12 +103,18 @@ pub(crate) fn anomaly_problem(
     let own = workload.and_then(|record| record.result.as_ref()?.own.as_ref());
     let reason = own.filter(|own| own.valid == Some(false)).map(|own| without_values(own.reason()));
     match reason.filter(|reason| !reason.is_empty()) {
-        Some(reason) => Problem { aliases: vec![problem.signature.clone()], ..problem }.with_symptom(&reason),
+        Some(reason) => problem.with_new_symptom(&reason),
         None => problem,
     }
 }
 
 /// Like [`anomaly_problem`], for a further history of a run that has failed already.
-pub(crate) fn further_anomaly_problem(text: &str, anomaly: &AnomalyRecord) -> Problem {
-    anomaly_problem(text, Some(anomaly), None, None).with_symptom(&normalize(&anomaly.kind).to_lowercase())
+pub(crate) fn further_anomaly_problem(
+    text: &str,
+    anomaly: &AnomalyRecord,
+    effect: Option<Effect>,
+) -> Problem {
+    let problem = anomaly_problem(text, Some(anomaly), effect, None);
+    let symptom = symptom_of(&problem.signature).to_owned();
+    problem.with_symptom(&normalize(&anomaly.kind).to_lowercase()).with_new_symptom(&symptom)
 }

@@ -355,8 +355,7 @@ fn add_problems_of_history(problems: &mut Vec<Problem>, check: &RunCheck, events
 }
 
 fn missed_limits(facts: &RunFacts, metrics: &Metrics, required: &Required) -> Vec<Problem> {
-    let mut problems =
-        Vec::from_iter(required.broken.iter().map(|text| Problem::new(ProblemKind::Availability, text)));
+    let mut problems = required.broken.clone();
     let completed = metrics.operations.completed;
     if let Some(least) = facts.require_ops.filter(|least| completed < *least) {
         let text = format!("{completed} operations completed, but {least} are required");

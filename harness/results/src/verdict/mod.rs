@@ -25,6 +25,7 @@ mod mentions;
 mod merge;
 mod metrics;
 mod object_trace;
+pub mod occurrences;
 pub mod requests;
 pub mod require;
 mod roles;

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::seconds;
 
 use crate::artifacts::fault_log::LoggedKinds;
@@ -12,9 +13,9 @@ use crate::artifacts::{FaultUnavailability, Metric, Requirement, percent};
 pub struct Required {
     /// The number of requirements.
     pub count: usize,
-    /// A sentence for each violated requirement.
-    pub broken: Vec<String>,
-    /// The same for each whose metric no fault had.
+    /// A problem for each violated requirement.
+    pub broken: Vec<Problem>,
+    /// A sentence for each whose metric no fault had.
     pub untested: Vec<String>,
 }
 
@@ -36,7 +37,10 @@ pub fn check_requirements(
         measured.sort_by_key(|measurement| Reverse(measurement.value));
         measured.retain(|measurement| measurement.value >= requirement.bound);
         if let Some(worst) = measured.first() {
-            required.broken.push(sentence(requirement, worst.fault, measured.len() - 1, faults));
+            let text = sentence(requirement, worst.fault, measured.len() - 1, faults);
+            // Which fault is the worst varies, so the limit alone names the group.
+            let problem = Problem::new(ProblemKind::Availability, text);
+            required.broken.push(problem.with_new_symptom(&requirement.to_string()));
         }
     }
     required
@@ -151,7 +155,8 @@ mod tests {
             &faults,
             &LoggedKinds::default(),
         );
-        assert_eq!(result.broken, Vec::from_iter(broken.map(str::to_owned)), "{requirement}");
+        let texts = Vec::from_iter(result.broken.iter().map(|problem| problem.text.as_str()));
+        assert_eq!(texts, Vec::from_iter(broken), "{requirement}");
         assert_eq!(result.untested, Vec::<String>::new(), "{requirement}");
     }
 
@@ -186,7 +191,7 @@ mod tests {
         let wanted: Requirement = "partition.recover<1s".parse().expect("a requirement");
         let result =
             check_requirements(&[wanted], &[fault(0, FaultKind::Kill, 9_000, None)], &LoggedKinds::default());
-        assert_eq!(result.broken, Vec::<String>::new());
+        assert_eq!(result.broken, []);
         assert!(result.untested[0].contains("--require partition.recover<1s"), "{result:?}");
     }
 }

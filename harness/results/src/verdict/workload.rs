@@ -195,8 +195,9 @@ impl RunCheck {
             }
             (Verdict::Unknown, _) => self.undecided_sides.push(headline.replacen("unknown: ", "", 1)),
             (Verdict::Invalid, Verdict::Invalid) => {
+                let effect = other.impact.as_ref().and_then(super::diagnosis::effect);
                 self.problems.push(match other.anomalies.first() {
-                    Some(anomaly) => further_anomaly_problem(&headline, anomaly),
+                    Some(anomaly) => further_anomaly_problem(&headline, anomaly, effect),
                     None => Problem::new(ProblemKind::Anomaly, headline),
                 });
             }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use crate::after_failure::AfterFailure;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_base::units::nanos;
@@ -19,6 +20,8 @@ use ordeal_crash::restart::survivors::Survivors;
 use ordeal_lab::disk::image::Image;
 use ordeal_lab::disk::{DiskModel, Torn};
 use ordeal_output::checks::Check;
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::signature::symptom_of;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::seconds;
 use ordeal_results::artifacts::{AuditCounts, Event};
@@ -95,8 +98,11 @@ impl Run<'_> {
         if audit.camera.has_refused.load(Ordering::Relaxed) {
             audit.note("disks of over 1 GiB were not copied");
         }
-        // A run that has failed already must not get a second finding for the same cause.
-        let result = match self.session.has_problems() || self.session.interrupt.is_requested() {
+        let is_settled = match self.after_failure {
+            AfterFailure::Finish => self.session.has_problem(Cause::SetUp),
+            AfterFailure::Hurry | AfterFailure::Stop => self.session.has_problems(),
+        };
+        let result = match is_settled || self.session.interrupt.is_requested() {
             true => Ok(()),
             false => self.restart_copies(remains, (suspicions, &points), &mut counts),
         };
@@ -280,10 +286,11 @@ impl Run<'_> {
             kind => (kind, "the cluster does not serve again", &last),
         };
         let mut problem = Problem::new(kind, format!("{effect} {headline} (see {DIR}/)"));
-        // Different bugs can keep a node from restarting, and a known one must not hide the others.
-        if let (ProblemKind::Crash, Some((_, symptom))) = (kind, found.signature.split_once(": ")) {
-            problem.aliases.push(problem.signature.clone());
-            problem = problem.with_symptom(&format!("{effect} {headline}: {symptom}"));
+        // The bug that keeps a copy from restarting can also stop a node of the run, so both have one signature.
+        if kind == ProblemKind::Crash {
+            let former = found.aliases.first().unwrap_or(&found.signature);
+            problem = problem.with_new_symptom(&format!("{effect} {headline}: {}", symptom_of(former)));
+            problem = problem.with_new_symptom(symptom_of(&found.signature));
         }
         let problem = Problem { node: found.node, at_ns: Some(state.time_ns), ..problem };
         session.report(problem.quoting(&format!("{evidence}\n{last}")));

@@ -18,6 +18,7 @@ use ordeal_results::verdict::histories::RunHistory;
 use ordeal_results::verdict::workload::check_alone;
 
 use crate::Run;
+use crate::after_failure::AfterFailure;
 
 /// The shortest pause between two checks.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -104,9 +105,14 @@ impl Run<'_> {
     }
 
     fn announce_violation(&self, kind: String) {
-        let line = format!("violation seen: {kind}; the run continues, and its summary will explain it");
+        let stops = self.after_failure == AfterFailure::Stop;
+        let next = if stops { "ends" } else { "continues" };
+        let line = format!("violation seen: {kind}; the run {next}, and its summary will explain it");
         if self.early_violation.set(kind).is_ok() {
             self.session.screen.say(&line);
+        }
+        if stops {
+            self.session.stop.set();
         }
     }
 }

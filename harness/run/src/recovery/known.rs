@@ -1,10 +1,9 @@
 //! Stops waiting for a failure that the night already knows, or in a run that has already seen a violation.
 //!
 //! To prove that a node is stuck takes half a minute or more, and a system with such a bug shows it in run after run. A
-//! shorter wait proves nothing, so the run ends as undecided. Its history is still checked. The same goes for a run in
-//! which the cluster has already failed, since that failure is the likely cause.
+//! shorter wait proves nothing, so the run ends as undecided. Its history is still checked.
 //!
-//! After a violation, the result of the run is settled. The shorter wait then leaves the recovery not evaluated.
+//! After a violation, the result of a run outside a night is settled. The shorter wait then leaves the recovery not evaluated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,11 +12,11 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
 use ordeal_output::checks;
-use ordeal_output::exit::Cause;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_results::artifacts::{Warning, WarningKind};
 
-use super::{Ability, Check, describe_outage};
+use super::{Ability, Check, STALL_MIN, describe_outage};
+use crate::after_failure::AfterFailure;
 
 /// The environment variable in which a night lists the signatures of those failures, one on each line. Without
 /// it, every wait is in full.
@@ -43,11 +42,8 @@ impl Check<'_> {
             return false;
         }
         let Ok(known) = std::env::var(KNOWN_FAILURES_VARIABLE) else { return false };
+        let Some(signature) = self.known_signature(&known, missing, limit) else { return false };
         let session = &self.run.session;
-        let own_failure = session.first_signature(Cause::Cluster);
-        let Some(signature) = self.known_signature(&known, missing, limit).or(own_failure) else {
-            return false;
-        };
         self.run.coverage.locked().known_failure = Some(signature);
         let text = "the wait for recovery was cut short, because the night has already seen this failure";
         session.report_missed(checks::Check::Recovery, text);
@@ -55,7 +51,7 @@ impl Check<'_> {
         true
     }
 
-    /// Ends the run if it has seen a violation, and has waited for the shorter time.
+    /// Ends the run if it has seen a violation or is a canary, and has waited for the shorter time.
     pub(super) fn abandon_after_violation(
         &mut self,
         missing: &BTreeMap<NodeId, Ability>,
@@ -70,8 +66,9 @@ impl Check<'_> {
             Some((node, ability)) => format!("{node} {}", ability.lack()),
             None => "the cluster takes no writes".to_owned(),
         };
+        let cause = if self.run.violation_seen().is_some() { "the violation" } else { "the night" };
         let message =
-            format!("{obstacle} after {} s; the violation cut the wait for recovery short", waited.as_secs());
+            format!("{obstacle} after {} s; {cause} cut the wait for recovery short", waited.as_secs());
         let session = &self.run.session;
         let since_ns = nanos(self.since.duration_since(session.origin));
         session.checks().miss(checks::Check::Recovery, &message);
@@ -86,9 +83,20 @@ impl Check<'_> {
         true
     }
 
-    /// Returns the longest stall that is allowed, if a violation has been seen.
+    /// Returns the longest stall that is allowed, if the run need not wait in full.
     pub(super) fn wait_after_violation(&self, missing: &BTreeMap<NodeId, Ability>) -> Option<Duration> {
-        self.run.violation_seen()?;
+        match (self.run.after_failure, self.run.violation_seen()) {
+            (AfterFailure::Finish, _) | (AfterFailure::Hurry, None) => return None,
+            // To prove that a canary is stuck would say nothing about the real system.
+            (AfterFailure::Stop, None) => {
+                let declared = self.cluster.system().capabilities().recovery_timeout.unwrap_or_default();
+                let start = self.cluster.supervisor().start_time();
+                return Some(
+                    STALL_MIN.max(declared).max(start).max(VIOLATION_WAIT_FAILOVERS * self.failover()),
+                );
+            }
+            (_, Some(_)) => {}
+        }
         // An election or a start is worth its time, because the final reads need it.
         let is_starting = missing.values().any(|ability| *ability <= Ability::Listens);
         if is_starting || !self.survey.takes_writes {
@@ -98,8 +106,11 @@ impl Check<'_> {
     }
 
     fn shorter_wait(&self, failovers: u32) -> Duration {
-        let failover = Duration::from_millis(self.run.coverage.locked().failover_ms.unwrap_or(0));
-        WAIT_MIN.max(failovers * failover).max(WAIT_STARTS * self.cluster.supervisor().start_time())
+        WAIT_MIN.max(failovers * self.failover()).max(WAIT_STARTS * self.cluster.supervisor().start_time())
+    }
+
+    fn failover(&self) -> Duration {
+        Duration::from_millis(self.run.coverage.locked().failover_ms.unwrap_or(0))
     }
 
     fn abandon(&mut self, missing: &BTreeMap<NodeId, Ability>) {
@@ -129,7 +140,7 @@ impl Check<'_> {
         let mut signature = None;
         for reason in reasons {
             let problem = Problem::new(ProblemKind::NotRecovered, reason);
-            signature = Some(known.lines().find(|line| problem.has_signature(line))?);
+            signature = Some(known.lines().find(|line| problem.signature == *line)?);
         }
         signature.map(str::to_owned)
     }

@@ -20,6 +20,7 @@ use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
 use ordeal_cluster::Cluster;
 use ordeal_output::checks;
+use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 use ordeal_output::progress::explain;
 use ordeal_results::artifacts::Event;
@@ -129,11 +130,12 @@ impl Run<'_> {
             session.report(Problem::of(cause_of(&error), explain(&error)));
         }
         // An exit that the system file allows is no crash, but a node that does nothing else has not recovered.
-        if !session.has_problems()
-            && let Some(node) = cluster.supervisor().lost().first()
-            && cluster.supervisor().keeps_exiting(*node)
-        {
-            session.report_unavailable(format!("{node} did not recover: it exits after each start"));
+        for node in cluster.supervisor().lost() {
+            let has_crashed = cluster.processes().crashes().iter().any(|crash| crash.node == node);
+            if cluster.supervisor().keeps_exiting(node) && !has_crashed && !session.has_problem(Cause::SetUp)
+            {
+                session.report_unavailable(format!("{node} did not recover: it exits after each start"));
+            }
         }
         cluster.supervisor().has_quorum()
     }

@@ -332,7 +332,8 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
         checked.fault_kinds = stored.logged;
         let commands = run.and_then(RunDir::read_coverage).and_then(|coverage| coverage.commands);
         of_requirements(&mut checks, &required, commands.as_ref());
-        (checked.late, checked.availability) = (required.broken, Some(Availability::of(faults)));
+        checked.late = required.broken.into_iter().map(|problem| problem.text).collect();
+        checked.availability = Some(Availability::of(faults));
     }
     // A violated invariant of the nodes does not show in the history.
     if let Some(Ok(RunState::Judged(result))) = run.map(RunDir::state)
