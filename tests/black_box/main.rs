@@ -48,6 +48,7 @@ mod mutants;
 mod names;
 mod nightly;
 mod nightly_changes;
+mod nightly_findings;
 mod output_limits;
 mod own_errors;
 mod own_models;

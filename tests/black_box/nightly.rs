@@ -19,10 +19,10 @@ const MARKUP: &str = "</pre><img src=x> ]]> & 'a'";
 const PROFILE: &str = "[[profile]]\nname = 'quick'\nargs = ['--net=proxy', '--schedule=faults']\n";
 const FAULTS: &str = "set nodes 1\nset clients 2\nset rate 100\nset time 1s\n\
                       set node-arg --sync=never\n0.1 pause n1 for 0.1\n0.4 kill n1 for 0.1\n";
-const NIGHT: &str = "nightly --budget 1h --jobs 1 --run-time 1s --config config.toml";
+pub(super) const NIGHT: &str = "nightly --budget 1h --jobs 1 --run-time 1s --config config.toml";
 
 /// A working directory with a configuration whose runs take a second.
-pub(super) struct Fixture(tempfile::TempDir);
+pub(super) struct Fixture(pub(super) tempfile::TempDir);
 
 impl Fixture {
     pub(super) fn new(config: &str) -> Fixture {
@@ -110,7 +110,7 @@ impl Fixture {
     }
 
     /// Changes the only record of a store.
-    fn edit_record(&self, store: &str, edit: impl FnOnce(&mut Value)) {
+    pub(super) fn edit_record(&self, store: &str, edit: impl FnOnce(&mut Value)) {
         let path = self.list(&format!("{store}/nights")).remove(0);
         let mut record = json(&fs::read_to_string(&path).unwrap());
         edit(&mut record);
@@ -211,7 +211,7 @@ fn a_known_crash_neither_ends_its_run_nor_excuses_other_problems() {
     assert_eq!(
         Value::from_iter(groups.map(|it| json!([it["signature"], it["fails_night"]]))),
         json!([
-            ["cluster failure: a node exited, exit code 3: error: no manifest", true],
+            ["cluster failure: a node exited: error: no manifest", true],
             ["requirement missed: # operations completed, but # are required", true],
             ["cluster failure: panic in wal.rs: entry # is torn", false],
         ])
@@ -454,14 +454,16 @@ print(json.dumps({'valid': False, 'reason': f'ticket {n} was ' + ['skipped', 're
     fixture.write("config.toml", config);
     let line = "nightly --system system.toml --budget 1h --jobs 1 --config config.toml";
     terminate(fixture.start(line, |log| log.matches("(group ").count() >= 3));
-    let groups = &json(&fixture.read("ordeal-nightly/report.json"))["groups"];
+    let report = json(&fixture.read("ordeal-nightly/report.json"));
+    assert_eq!(report["ambiguous_known"][0]["successors"].as_array().unwrap().len(), 2, "{report:#}");
+    let groups = &report["groups"];
     let mut violations = Vec::from_iter(groups.as_array().unwrap().iter().filter(|it| it["code"] == 10));
     violations.sort_by_key(|group| group["signature"].as_str());
     assert_eq!(violations.len(), 2, "{groups:#}");
     for (group, reason) in violations.iter().zip(["reused", "skipped"]) {
         assert_fields(
             group,
-            &json!({"signature": format!("violation: ticket # was {reason}"), "accepted": "filed"}),
+            &json!({"signature": format!("violation: ticket # was {reason}"), "fails_night": true}),
         );
         let command = group["command"].as_str().unwrap().strip_prefix("ordeal").unwrap();
         let plan = json(&fixture.run(&format!("{command} --dry-run --json")).exits(0).stdout);

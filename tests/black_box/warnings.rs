@@ -48,7 +48,7 @@ process = [{ command = ["python3", "{{ here }}/server.py", "{{ here }}", "{{ nam
 "#;
 
 /// Returns a system whose client has these Python definitions, and a schedule that restarts n2 once it has taken writes.
-fn system(keys: &str, definitions: &str) -> Option<Example> {
+pub(super) fn system(keys: &str, definitions: &str) -> Option<Example> {
     if !require(&[Need::KernelNetwork, Need::Program("python3")]) {
         return None;
     }

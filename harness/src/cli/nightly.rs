@@ -196,7 +196,7 @@ pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
         say(&format!("error: {error}"));
     }
     // Some of the runs to which they link have been deleted. The newest page matters more than an error here.
-    let _ = Report::write_earlier_pages(&store, &records);
+    let _ = Report::write_earlier_pages(&store, &records, None);
     args.output.publish(&store, &Report::new(&store.dir, &records, false))
 }
 
@@ -236,6 +236,7 @@ impl NightlyArgs {
             jobs_range: self.jobs.is_none().then_some((1, most)),
             chooses_speed: false,
             parameters_vary: file.as_ref().is_some_and(|file| !file.summary.vary.is_empty()),
+            opt_in_faults: file.iter().flat_map(|file| file.summary.opt_in_faults.clone()).collect(),
             require_coverage: self.require_coverage,
             max_disk_bytes,
             seed: self.seed.unwrap_or((ordeal_base::rng::fresh_cluster_id() >> 32) as u32),

@@ -24,10 +24,9 @@ use super::replay::{describe, load};
 use crate::nightly::skipped_replays;
 use crate::run::child::{ALL_FAILURES, SKIP_REPLAY_VARIABLE};
 use crate::run::pool::Pool;
+use crate::run::replay::REAL_TIME_DIR;
 use crate::shrink::suspected_schedules;
 
-/// The directory, within the run's own, of the replays that failed.
-const DIR: &str = "speed-1";
 /// The user is waiting for the verdict, so no replay starts that would probably end after this time.
 const BUDGET: Duration = Duration::from_secs(60);
 /// A replay that is still running after this time is abandoned. It needs more than the budget to show a stuck
@@ -64,7 +63,7 @@ fn replay(
     net: NetChoice,
     record: &mut RealTimeReplay,
 ) -> anyhow::Result<()> {
-    let (since, store) = (Instant::now(), summary.run_dir().path().join(DIR));
+    let (since, store) = (Instant::now(), summary.run_dir().path().join(REAL_TIME_DIR));
     let (_, mut original) = load(&Store::at(&store), &summary.dir, net).map_err(|failure| failure.error)?;
     record.candidate_faults = Some(candidate_faults(&original.schedule, original.window_ms));
     // A change of members or shards cannot simply be made again.

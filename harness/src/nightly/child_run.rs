@@ -8,11 +8,15 @@ use std::process::ExitStatus;
 use ordeal_base::units::millis;
 use ordeal_crash as crash_test;
 use ordeal_crash::StoredTest;
+use ordeal_output::checks::{Check, CheckResult, Status};
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 use ordeal_output::problem::signature::panic_site;
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{Coverage, Event, RealTimeReplay, SpeedRecord, Store, Weakness, spans};
+use ordeal_results::artifacts::{
+    Coverage, Event, RealTimeReplay, RunDir, RunState, RunVerdict, SpeedRecord, Store, Warning, WarningKind,
+    Weakness, spans,
+};
 use ordeal_results::verdict::histories::phase_ns;
 
 use super::record::{Counts, ProfileStats, is_inconclusive};
@@ -37,6 +41,8 @@ pub(super) struct ChildRun {
     crash_test: Option<(crash_test::Summary, Vec<Option<String>>)>,
     /// The run directory, if the run got far enough to create one.
     pub(super) dir: Option<PathBuf>,
+    /// The name under which to keep it, if it is not the child's own run but one of its replays.
+    pub(super) id: Option<String>,
 }
 
 impl ChildRun {
@@ -56,18 +62,34 @@ impl ChildRun {
                 None if is_refused => (Cause::SetUp, error_line(&stderr)),
                 None => (Cause::SetUp, format!("the run ended without a verdict, {status}")),
             };
-            return ChildRun::error(dir, cause, &message);
+            return ChildRun::without_verdict(dir, Problem::of(cause, message));
         };
-        let problems = result.distinct_problems();
-        let named_problems = result.clone().named().distinct_problems();
+        ChildRun::of_result(result)
+    }
+
+    pub(super) fn of_result(result: RunResult) -> ChildRun {
         ChildRun {
             code: result.summary.exit,
-            problems,
-            named_problems,
+            problems: result.distinct_problems(),
+            named_problems: result.clone().named().distinct_problems(),
             dir: Some(result.dir.path().to_owned()),
             result: Some(result),
             crash_test: None,
+            id: None,
         }
+    }
+
+    /// Reads the replays with a bug in a directory of runs.
+    pub(super) fn failures_in(store: &Path) -> Vec<ChildRun> {
+        let mut failures = Vec::new();
+        for run in Store::at(store).runs().unwrap_or_default() {
+            if let Ok(RunState::Judged(result)) = run.state()
+                && result.is_bug()
+            {
+                failures.push(ChildRun::of_result(*result));
+            }
+        }
+        failures
     }
 
     /// The signatures name the profile, since the same symptom under other faults or commands is another bug.
@@ -92,6 +114,7 @@ impl ChildRun {
             result: None,
             crash_test: Some((summary, images)),
             dir,
+            id: None,
         }
     }
 
@@ -104,19 +127,54 @@ impl ChildRun {
         self.crash_test.as_ref()?.1.get(problem)?.clone()
     }
 
-    /// A run without a verdict.
-    pub(super) fn error(dir: &Path, cause: Cause, message: &str) -> ChildRun {
-        let mut problem = Problem::of(cause, message);
-        problem.log = Some(read_stderr(dir));
-        let dir = Store::at(dir).runs().unwrap_or_default().pop().map(|run| run.path().to_owned());
+    /// A run that has ended for this `reason` without a verdict. The bugs that it had reported until then count.
+    pub(super) fn without_verdict(dir: &Path, mut reason: Problem) -> ChildRun {
+        reason.log = Some(read_stderr(dir));
+        let run = Store::at(dir).runs().unwrap_or_default().pop();
+        let mut problems = run.as_ref().map(RunDir::read_problems_so_far).unwrap_or_default();
+        problems.retain(Problem::is_bug);
+        problems.sort_by_key(|problem| problem.cause.rank());
+        if problems.is_empty() || reason.cause != Cause::Interrupted {
+            problems.push(reason);
+        }
         ChildRun {
-            code: cause.code(),
-            problems: vec![problem],
+            code: problems[0].cause.code(),
+            problems,
             named_problems: Vec::new(),
             result: None,
             crash_test: None,
-            dir,
+            dir: run.map(|run| run.path().to_owned()),
+            id: None,
         }
+    }
+
+    /// Describes a crash, or a cluster that did not recover for as long as the run waited.
+    pub(super) fn cluster_failure(&self) -> Option<String> {
+        if let Some(problem) = self.problems.iter().find(|problem| problem.cause == Cause::Cluster) {
+            return Some(problem.headline());
+        }
+        let mut warnings = self.result.as_ref()?.warning_details.iter();
+        warnings.find(|warning| warning.kind == WarningKind::RecoveryCutShort).map(Warning::sentence)
+    }
+
+    /// Returns the checks that a run did not get to, or could not decide.
+    pub(super) fn unevaluated_checks(&self) -> Vec<Check> {
+        let Some(result) = &self.result else { return Vec::new() };
+        let mut checks = Vec::new();
+        for CheckResult { check, status, .. } in &result.summary.checks {
+            // Lost data would have been the gravest anomaly of the history.
+            let is_implied =
+                *check == Check::Durability && result.summary.verdict == RunVerdict::NotLinearizable;
+            if *status == Status::NotEvaluated && !is_implied {
+                checks.push(*check);
+            }
+        }
+        checks
+    }
+
+    /// Returns the time until the run's last event.
+    pub(super) fn length_ms(&self) -> u64 {
+        phase_ns(&self.events(), "check").unwrap_or(0) / NS_PER_MS
     }
 
     /// Describes the most serious problem.
@@ -231,14 +289,13 @@ impl ChildRun {
             stats.weak_runs = u64::from(self.code == 0 && !stats.weaknesses.is_empty());
             return stats;
         }
-        let Some(RunResult { summary, coverage, .. }) =
-            self.result.as_ref().filter(|_| !is_inconclusive(self.code))
-        else {
+        if is_inconclusive(self.code) {
             stats.counts.inconclusive = 1;
             return stats;
-        };
+        }
         stats.counts.passed = u64::from(self.code == 0);
         stats.counts.failed = u64::from(self.code != 0);
+        let Some(RunResult { summary, coverage, .. }) = &self.result else { return stats };
         stats.counts.operations = summary.operations.completed as u64;
         stats.counts.faults = summary.faults.iter().map(|count| count.verified as u64).sum();
         let coverage = coverage.clone().unwrap_or_default();

@@ -13,6 +13,7 @@ use ordeal_lab::clocks::Speed;
 use ordeal_output::secrets;
 use serde::{Deserialize, Serialize};
 
+use super::known::KnownFailure;
 use super::shard::Shard;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -32,6 +33,8 @@ const RESERVED: [&str; 11] = [
     "-h",
 ];
 
+/// The flags that set a parameter of the system. They can be repeated.
+pub(super) const PARAMETER_FLAGS: [&str; 2] = ["--node-arg", "--set"];
 /// A run with one of these flags does not get the night's speed: it has its own, or needs real time.
 const OWN_SPEED: [&str; 4] = ["--speed", "--schedule", "--scenario", "--require"];
 
@@ -74,15 +77,6 @@ pub(crate) struct Profile {
     pub(crate) optional: bool,
 }
 
-/// A failure that is reported without failing the night.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct KnownFailure {
-    /// A group's id, or part of its signature.
-    pub(crate) signature: String,
-    pub(crate) reason: String,
-}
-
 /// Everything that determines a night. It is stored, so that `--resume` needs no other flag.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Settings {
@@ -110,6 +104,9 @@ pub(crate) struct Settings {
     /// Whether each run draws parameters of the system file.
     #[serde(default)]
     pub(crate) parameters_vary: bool,
+    /// The fault kinds that the system is not meant to survive.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) opt_in_faults: Vec<String>,
     /// Whether a weak profile fails the night.
     #[serde(default)]
     pub(crate) require_coverage: bool,
@@ -145,6 +142,11 @@ impl Settings {
         });
     }
 
+    /// Returns the arguments that set the system's parameters for all runs.
+    pub(super) fn parameters(&self) -> impl Iterator<Item = &str> {
+        self.target.iter().map(String::as_str).filter(|arg| PARAMETER_FLAGS.contains(&flag_name(arg)))
+    }
+
     /// Brings back the secrets that a stored night lacks.
     pub(super) fn restore_secrets(&mut self) {
         let Config { canary, profiles, .. } = &mut self.config;
@@ -178,10 +180,9 @@ impl Config {
         check_args(config.canary()).context("canary")?;
         ensure!(config.triage_percent.is_none_or(|share| share <= 90), "triage-percent must be 0 to 90");
         ensure!(config.speed.is_none_or(|it| Speed::new(it).is_some()), "speed must be 1 to {}", Speed::MAX);
-        ensure!(
-            config.known.iter().all(|known| !known.signature.trim().is_empty()),
-            "a known failure has an empty signature, which would match every failure"
-        );
+        for known in &config.known {
+            known.check().with_context(|| format!("[[known]] {:?}", known.signature))?;
+        }
         Ok(config)
     }
 
@@ -196,19 +197,6 @@ impl Config {
         }
         args
     }
-
-    /// Returns the reason why failures with this signature are accepted, if they are.
-    pub(super) fn accepts(&self, id: &str, signature: &str) -> Option<&str> {
-        self.known
-            .iter()
-            .find(|known| is_known_as(&known.signature, id, signature))
-            .map(|known| known.reason.as_str())
-    }
-}
-
-/// Returns whether the text of a `[[known]]` entry names the group with this id and signature.
-pub(super) fn is_known_as(text: &str, id: &str, signature: &str) -> bool {
-    text == id || signature.contains(text)
 }
 
 impl Profile {
@@ -344,7 +332,9 @@ mod tests {
             ("profile = [{name='a', weight=nan}]", "weight"),
             ("profile = [{name='a', args=['--store=/']}]", "--store"),
             ("profile = [{name='a', scenarios=['figure9']}]", "figure9"),
-            ("known = [{signature=' ', reason=''}]", "every failure"),
+            ("known = [{signature=' ', reason=''}]", "is empty"),
+            ("known = [{signature='a', reason='', faults=['pauses']}]", "no fault kind"),
+            ("known = [{signature='a', reason='', log=''}]", "one line"),
         ] {
             let error = format!("{:#}", Config::parse(text).unwrap_err());
             assert!(error.contains(expected), "{text}: {error}");

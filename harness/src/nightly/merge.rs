@@ -4,6 +4,7 @@
 //! therefore marks each record that it takes in. It changes no source, so the records of shards that did run stay
 //! unmarked there, and merging them again gives the same result.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::ensure;
@@ -66,7 +67,8 @@ pub(crate) fn merge(
         say("note: these directories have no results that were not merged before");
     }
 
-    Report::write_earlier_pages(store, &records)?;
+    let first_changed = records.iter().position(|record| changed.contains(&record.id));
+    Report::write_earlier_pages(store, &records, first_changed)?;
     let mut report = Report::new(&store.dir, &records, true);
     let mut idle = Vec::new();
     for source in &others {
@@ -83,21 +85,22 @@ pub(crate) fn merge(
 }
 
 /// Adds the records that are new or have been resumed, and returns their ids.
-fn add_records(records: &mut Vec<Record>, sources: &[&Source<'_>]) -> Vec<String> {
+fn add_records(records: &mut Vec<Record>, sources: &[&Source<'_>]) -> BTreeSet<String> {
     // Two merges differ even if the clock was set back.
     let last_ms = records.iter().filter_map(|record| record.merged_ms).max().unwrap_or(0);
     let now_ms = jiff::Timestamp::now().as_millisecond().max(last_ms.saturating_add(1));
-    let mut changed = Vec::new();
+    let mut changed = BTreeSet::new();
+    let mut by_id = BTreeMap::from_iter(records.drain(..).map(|record| (record.id.clone(), record)));
     for record in sources.iter().flat_map(|source| &source.records) {
-        let known = records.iter().position(|own| own.id == record.id);
-        if known.is_some_and(|at| records[at].elapsed_ms >= record.elapsed_ms) {
+        let known = by_id.get(&record.id);
+        if known.is_some_and(|own| own.elapsed_ms >= record.elapsed_ms) {
             continue;
         }
-        let first_merged_ms = known.and_then(|at| records.remove(at).merged_ms);
-        let merged_ms = record.merged_ms.or(first_merged_ms).or(Some(now_ms));
-        records.push(Record { merged_ms, ..record.clone() });
-        changed.push(record.id.clone());
+        let merged_ms = record.merged_ms.or(known.and_then(|own| own.merged_ms)).or(Some(now_ms));
+        by_id.insert(record.id.clone(), Record { merged_ms, ..record.clone() });
+        changed.insert(record.id.clone());
     }
+    records.extend(by_id.into_values());
     nights::sort(records);
     changed
 }

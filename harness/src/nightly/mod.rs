@@ -8,6 +8,7 @@
 //!                         ├─ triage      replays and shrinks failures
 //!                         ├─ run::child  `ordeal run`, `crash-test` and `shrink` as children
 //!                         ├─ child_run   reads the result of one
+//!                         ├─ known       decides whether a failure is accepted
 //!                         └─ retention   keeps the store under its cap
 //! ```
 //!
@@ -18,8 +19,10 @@
 pub(crate) mod build;
 mod child_run;
 pub(crate) mod config;
+mod known;
 mod load;
 pub(crate) mod merge;
+mod migration;
 mod nights;
 pub(crate) mod profiles;
 pub(crate) mod record;

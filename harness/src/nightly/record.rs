@@ -1,11 +1,14 @@
 //! The stored result of one night on one machine. Its size does not depend on the number of runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use ordeal_base::text::head;
+use ordeal_history::display::shell_word;
+use ordeal_output::checks::Check;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
-use ordeal_output::problem::signature::without_loss;
+use ordeal_output::problem::signature::normalize;
 use ordeal_results::artifacts::{FaultTable, RealTimeReplay};
 use serde::{Deserialize, Serialize};
 
@@ -13,14 +16,18 @@ use super::build::Build;
 use super::config::{Settings, crash_test_args};
 use super::usage::Usage;
 
-pub(super) const VERSION: u32 = 1;
+pub(super) const VERSION: u32 = 2;
 /// Failing runs that are kept for each group.
 pub(super) const EXAMPLES_MAX: usize = 3;
 /// The profile under which the replays of earlier nights' failures are counted.
 pub(super) const STORED: &str = "stored failures";
+/// The profile that is named for a failure which a replay of another has shown.
+pub(super) const TRIAGE: &str = "triage";
 const MESSAGE_CHARS_MAX: usize = 800;
 /// Further signatures share one group per exit code.
 const GROUPS_MAX: usize = 100;
+/// Further kinds of warning share one entry.
+const WARNINGS_MAX: usize = 50;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
@@ -56,6 +63,28 @@ pub(crate) struct Record {
     pub(super) groups: BTreeMap<String, Group>,
     /// Replays of earlier nights' failures, by signature.
     pub(super) replays: BTreeMap<String, Rate>,
+    /// Why such a failure could not be replayed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) not_replayed: BTreeMap<String, String>,
+    /// The warnings of runs that do not fail the night, by their text without its variable words.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) warnings: BTreeMap<String, Warning>,
+    /// The checks that any run has completed, and those that an accepted failure has kept a run from completing.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) completed_checks: BTreeSet<Check>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) prevented_checks: BTreeSet<Check>,
+    /// The entries of `[[known]]` that do not name one group, each with the signatures that it may mean.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) ambiguous_known: BTreeMap<String, BTreeSet<String>>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Warning {
+    /// The text in the first run that had it, and the command of that run.
+    pub(super) text: String,
+    pub(super) command: Option<String>,
+    pub(super) runs: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,12 +155,20 @@ pub(super) struct Group {
     pub(super) runs: u64,
     /// The runs that passed when they were retried.
     pub(super) transient: u64,
-    /// The quickest failures, quickest first.
+    /// The runs that `[[known]]` has accepted, and its reason.
+    #[serde(default)]
+    pub(super) accepted_runs: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) accepted: Option<String>,
+    /// The conditions of the entries that name the group, if a run has met none of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) accepted_only_with: Vec<String>,
+    /// A few of the failures. The first is the quickest of those that were not accepted.
     pub(super) examples: Vec<Example>,
     pub(super) triage: Option<Triage>,
-    /// The signature that an earlier release gave these failures, if the configuration accepts them by it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) alias: Option<String>,
+    /// The signatures under which an earlier release has stored these failures.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) former: BTreeSet<String>,
     /// The replays at speed 1, if the failures were found at a higher speed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) at_speed_1: Option<RealTimeReplay>,
@@ -152,6 +189,8 @@ pub(super) struct Example {
     /// Whether the run had a more serious problem too.
     #[serde(default)]
     pub(super) is_secondary: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_accepted: bool,
     /// For a crash test, the subdirectory with the image that failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) image: Option<String>,
@@ -163,6 +202,9 @@ pub(super) struct Example {
 pub(super) struct Recipe {
     pub(super) args: Vec<String>,
     pub(super) schedule: Option<String>,
+    /// The profile that has drawn it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) profile: Option<String>,
     /// The name of its profile, if it is a crash test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) crash_test: Option<String>,
@@ -204,13 +246,7 @@ impl Record {
     pub(super) fn add_problem(&mut self, problem: &Problem, run: Example) -> String {
         let output = problem.log.clone().unwrap_or_else(|| problem.output.join("\n"));
         let example = Example { message: message(problem), output, ..run };
-        let signature = self.add_failure(problem.signature.clone(), problem.cause.code(), example);
-        if let Some(alias) = problem.aliases.iter().find(|alias| self.accepts(alias).is_some())
-            && let Some(group) = self.groups.get_mut(&problem.signature)
-        {
-            group.alias = Some(alias.clone());
-        }
-        signature
+        self.add_failure(problem.signature.clone(), problem.cause.code(), example)
     }
 
     /// Adds a failure, and returns the signature of the group that it joined.
@@ -219,11 +255,20 @@ impl Record {
             signature = format!("other failures with exit code {code}");
         }
         let group = self.groups.entry(signature.clone()).or_insert(Group { code, ..Group::default() });
-        group.runs += 1;
-        group.examples.push(example);
-        group.examples.sort_by_key(|example| example.time_ms);
-        group.examples.truncate(EXAMPLES_MAX);
+        let accepted_runs = example.is_accepted.into();
+        group.absorb(Group { runs: 1, accepted_runs, examples: vec![example], ..Group::default() });
         signature
+    }
+
+    /// `command` repeats the run that had the warning.
+    pub(super) fn add_warning(&mut self, text: &str, command: Option<String>) {
+        let mut kind = head(&normalize(text), MESSAGE_CHARS_MAX);
+        let mut text = head(text, MESSAGE_CHARS_MAX);
+        if self.warnings.len() >= WARNINGS_MAX && !self.warnings.contains_key(&kind) {
+            kind.clear();
+            text = format!("other warnings, such as: {text}");
+        }
+        self.warnings.entry(kind).or_insert(Warning { text, command, runs: 0 }).runs += 1;
     }
 
     pub(super) fn counts(&self) -> Counts {
@@ -232,24 +277,36 @@ impl Record {
 
     /// Whether the group with this signature fails the night.
     pub(super) fn is_failed_by(&self, signature: &str) -> bool {
-        let is_persistent = self.groups.get(signature).is_some_and(|group| group.runs > group.transient);
-        is_persistent && self.accepts(signature).is_none()
+        self.groups.get(signature).is_some_and(|group| group.runs > group.transient + group.accepted_runs)
     }
 
     pub(super) fn has_failures(&self) -> bool {
         self.canary.has_passed() || self.groups.keys().any(|signature| self.is_failed_by(signature))
     }
-
-    pub(super) fn accepts(&self, signature: &str) -> Option<&str> {
-        // Earlier releases gave the group the id of its signature without the effect.
-        let plain = without_loss(signature);
-        let alias = self.groups.get(signature).and_then(|group| group.alias.as_deref());
-        let mut names = [signature].into_iter().chain(plain).chain(alias);
-        names.find_map(|name| self.settings.config.accepts(&group_id(name), name))
-    }
 }
 
 impl Group {
+    /// Adds other failures with the same signature.
+    pub(super) fn absorb(&mut self, other: Group) {
+        self.runs += other.runs;
+        self.transient += other.transient;
+        self.accepted_runs += other.accepted_runs;
+        self.accepted = self.accepted.take().or(other.accepted);
+        self.triage = self.triage.take().or(other.triage);
+        self.former.extend(other.former);
+        if let Some(replay) = other.at_speed_1 {
+            self.note_speed_1(replay);
+        }
+        self.examples.extend(other.examples);
+        self.examples.sort_by_key(|example| (example.is_accepted, example.time_ms));
+        while self.examples.len() > EXAMPLES_MAX {
+            // A run with parameters of its own says more than another one of the same kind.
+            let parameters = Vec::from_iter(self.examples.iter().map(|example| example.recipe.parameters()));
+            let repeated = (1..parameters.len()).rfind(|&at| parameters[..at].contains(&parameters[at]));
+            self.examples.remove(repeated.unwrap_or(EXAMPLES_MAX));
+        }
+    }
+
     /// Keeps the replays at speed 1 that are the strongest evidence of a bug.
     pub(super) fn note_speed_1(&mut self, replay: RealTimeReplay) {
         self.at_speed_1 = self.at_speed_1.into_iter().chain([replay]).max_by_key(|it| it.result);
@@ -267,6 +324,25 @@ impl Recipe {
             Some(_) => ("crash-test", crash_test_args(target, &self.args)),
             None => ("run", [target, &self.args].concat()),
         }
+    }
+
+    /// Returns the command for a shell. `schedule` is the path of its schedule, if it has one.
+    pub(super) fn command_line(&self, settings: &Settings, schedule: Option<&Path>) -> String {
+        let mut words = Vec::new();
+        if let Some(name) = &settings.mutant {
+            words.push(format!("ORDEAL_MUTANT={}", shell_word(name)));
+        }
+        let (subcommand, mut args) = self.command(&settings.target);
+        args.extend(schedule.map(|path| format!("--schedule={}", path.display())));
+        words.push(format!("ordeal {subcommand}"));
+        words.extend(args.iter().map(|arg| shell_word(arg)));
+        words.join(" ")
+    }
+
+    /// Returns the lines of its schedule that set a parameter of the system.
+    pub(super) fn parameters(&self) -> Vec<&str> {
+        let lines = self.schedule.iter().flat_map(|text| text.lines());
+        lines.filter(|line| line.starts_with("set set ") || line.starts_with("set node-arg ")).collect()
     }
 }
 
@@ -322,22 +398,23 @@ impl Canary {
     }
 }
 
+impl Triage {
+    /// Ranks a recipe that has failed again first, and then a shrunk one.
+    pub(super) fn usefulness(&self) -> (bool, bool) {
+        (self.rate.failed > 0, self.shrunk_from.is_some())
+    }
+}
+
 impl Rate {
+    pub(super) fn add(&mut self, other: Rate) {
+        self.runs += other.runs;
+        self.failed += other.failed;
+    }
+
     pub(super) fn note(&mut self, failed: bool) {
         self.runs += 1;
         self.failed += u64::from(failed);
     }
-}
-
-/// Returns the occurrences of each signature, newest first.
-pub(super) fn by_signature(records: &[Record]) -> BTreeMap<&str, Vec<(&Record, &Group)>> {
-    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for record in records.iter().rev() {
-        for (signature, group) in &record.groups {
-            all.entry(signature.as_str()).or_default().push((record, group));
-        }
-    }
-    all
 }
 
 /// A short name for a signature (FNV-1a). Configuration files refer to it, so it must never change.

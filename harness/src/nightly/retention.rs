@@ -14,8 +14,9 @@ use ordeal_report::repeat;
 use walkdir::WalkDir;
 
 use super::nights;
-use super::record::{EXAMPLES_MAX, Record, by_signature};
+use super::record::{EXAMPLES_MAX, Record};
 use super::report::page_of;
+use super::trend::Chronicle;
 
 /// The first line names the directory, which tells a user's copy from the original.
 const MANIFEST: &str = "nightly-files.txt";
@@ -59,9 +60,8 @@ pub(super) fn copy(from: &Path, to: &Path, select: impl Fn(&Path) -> bool) -> io
 /// Returns the runs worth keeping, each with its rank in its group: newest night first, then quickest first.
 pub(super) fn ranks(records: &[Record]) -> BTreeMap<&str, usize> {
     let mut ranks = BTreeMap::new();
-    for occurrences in by_signature(records).into_values() {
-        let examples = occurrences.into_iter().flat_map(|(_, group)| &group.examples);
-        for (example, rank) in examples.zip(0..EXAMPLES_MAX) {
+    for trend in Chronicle::of(records).trends.into_values() {
+        for (rank, example) in trend.kept.iter().map(|run| run.example).enumerate() {
             // A run with several problems is in several groups.
             ranks.entry(example.id.as_str()).and_modify(|best| *best = rank.min(*best)).or_insert(rank);
         }

@@ -138,7 +138,11 @@ impl Scheduler {
         let profile = entry.profile.name.clone();
         if entry.profile.is_crash_test {
             args.push(format!("--time={}", Time(time_ms)));
-            let recipe = Recipe { args, crash_test: Some(profile.clone()), ..Recipe::default() };
+            let recipe = Recipe {
+                profile: Some(profile.clone()),
+                crash_test: Some(profile.clone()),
+                ..Recipe::of_run(args)
+            };
             return Some(Draw { profile, recipe, time_ms });
         } else if let Some(scenario) = entry.scenarios.front() {
             args.push(format!("--scenario={}", scenario.name));
@@ -164,7 +168,11 @@ impl Scheduler {
             args.extend((!first.is_empty()).then(|| format!("--first={}", first.join(","))));
         }
         let is_speed_chosen = profile == FAST_OUTAGES;
-        let recipe = Recipe { is_speed_chosen, ..Recipe::of_run(settings.config.with_speed(args)) };
+        let recipe = Recipe {
+            profile: Some(profile.clone()),
+            is_speed_chosen,
+            ..Recipe::of_run(settings.config.with_speed(args))
+        };
         Some(Draw { profile, recipe, time_ms })
     }
 

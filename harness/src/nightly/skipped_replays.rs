@@ -5,8 +5,8 @@
 
 use ordeal_output::problem::{Problem, ProblemKind};
 
-use super::config::is_known_as;
-use super::record::{Record, group_id};
+use super::known::is_name_of;
+use super::record::Record;
 use super::triage::allowance_ms;
 
 /// Precedes the `signature` of a `[[known]]` entry.
@@ -28,11 +28,10 @@ pub(super) fn list(tonight: &Record) -> String {
 /// Returns whether a list has the failure of a run with these problems, the most serious first.
 pub(crate) fn contains(list: &str, problems: &[Problem]) -> bool {
     let Some(first) = problems.first() else { return false };
-    let names = || [&first.signature].into_iter().chain(&first.aliases);
     list.lines().any(|line| match line.strip_prefix(ACCEPTED) {
-        Some(known) => names().any(|name| is_known_as(known, &group_id(name), name)),
+        Some(known) => is_name_of(known, &first.signature),
         None if line == ALL_BUT_DEADLINES => problems.iter().all(|it| it.kind != ProblemKind::NotRecovered),
-        None => first.has_signature(line),
+        None => first.signature == line,
     })
 }
 
@@ -41,8 +40,7 @@ mod tests {
     use ordeal_results::artifacts::RealTimeReplay;
 
     use super::*;
-    use crate::nightly::config::KnownFailure;
-    use crate::nightly::record::Group;
+    use crate::nightly::record::{Group, group_id};
 
     #[test]
     fn a_failure_is_replayed_once_unless_it_is_accepted_or_triage_has_no_time() {
@@ -64,8 +62,9 @@ mod tests {
             };
             assert_eq!(skipped(&add), [false, expected]);
         }
-        for (text, expected) in [(&*group_id(stuck), true), ("Recovered", true), ("Recovered\nall", false)] {
-            let known = || KnownFailure { signature: text.to_owned(), reason: String::new() };
+        for (text, expected) in [(&*group_id(stuck), true), ("Recovered", false), ("Recovered\nall", false)] {
+            let known =
+                || serde_json::from_value(serde_json::json!({"signature": text, "reason": ""})).unwrap();
             assert_eq!(skipped(&|it| it.settings.config.known.push(known())), [false, expected], "{text}");
         }
     }

@@ -25,10 +25,11 @@ use ordeal_crash::StoredTest;
 use ordeal_output::secrets;
 use ordeal_results::artifacts;
 use ordeal_results::artifacts::StoreError;
+use serde::Deserialize;
 
 use super::config::is_plain_name;
 use super::record::{Record, VERSION};
-use super::{nights, retention};
+use super::{migration, nights, retention};
 
 const LOCK: &str = "nightly.lock";
 const NIGHTS: &str = "nights";
@@ -179,13 +180,23 @@ pub(crate) fn read_records(dir: &Path) -> anyhow::Result<Vec<Record>> {
         format!("{} has no nightly results\nhint: name the --store of `ordeal nightly`", dir.display())
     })?;
     let mut records = Vec::new();
+    let mut migrated = Vec::new();
     for entry in entries {
         let path = entry?.path();
         if path.is_file() && path.extension().is_some_and(|extension| extension == "json") {
             let hint = "hint: move the file out of the directory to continue without that night";
-            records.push(read_record(&path).with_context(|| format!("{}\n{hint}", path.display()))?);
+            let (mut record, value) =
+                read_record(&path).with_context(|| format!("{}\n{hint}", path.display()))?;
+            if record.version == VERSION {
+                records.push(record);
+            } else {
+                migration::migrate(&mut record, &value);
+                migrated.push(record);
+            }
         }
     }
+    migration::rename_replays(&mut migrated);
+    records.append(&mut migrated);
     nights::sort(&mut records);
     Ok(records)
 }
@@ -199,10 +210,12 @@ pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> StoreError {
     move |error| StoreError::io(path, error)
 }
 
-fn read_record(path: &Path) -> anyhow::Result<Record> {
+/// Returns a record as it is stored, and the JSON of its file.
+fn read_record(path: &Path) -> anyhow::Result<(Record, serde_json::Value)> {
     let value: serde_json::Value = serde_json::from_slice(&fs::read(path)?)?;
-    ensure!(value["version"] == VERSION, "its format version is {}, expected {VERSION}", value["version"]);
-    let mut record: Record = serde_json::from_value(value)?;
+    let is_supported = (1..=VERSION).any(|version| value["version"] == version);
+    ensure!(is_supported, "its format version is {}, expected 1 to {VERSION}", value["version"]);
+    let mut record = Record::deserialize(&value)?;
     record.settings.restore_secrets();
     record.settings.mark_secrets();
     ensure!(path.file_stem() == Some(record.id.as_ref()), "the file name differs from the id in the file");
@@ -215,5 +228,5 @@ fn read_record(path: &Path) -> anyhow::Result<Record> {
         ensure!(has_valid_ids && !group.examples.is_empty(), "a failure group has invalid examples");
     }
     ensure!(record.canary.runs.iter().all(|run| is_plain_name(&run.id)), "the canary has invalid runs");
-    Ok(record)
+    Ok((record, value))
 }

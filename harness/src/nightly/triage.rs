@@ -9,12 +9,10 @@ use ordeal_output::secrets;
 use ordeal_plan::Schedule;
 use ordeal_run::spec::Checks;
 
-use super::config::{Settings, flag_name};
-use super::record::{Group, Recipe, Record, Triage, by_signature, is_bug, is_inconclusive};
-use super::trend::{LUCK_MAX, Trend};
+use super::config::{PARAMETER_FLAGS, Settings, flag_name};
+use super::record::{Group, Recipe, Record, Triage, is_bug, is_inconclusive};
+use super::trend::{Chronicle, LUCK_MAX};
 
-/// Flags that can be repeated.
-const LISTS: [&str; 2] = ["--node-arg", "--set"];
 /// The fewest and the most replays of a stored failure per night, unless it fails sooner.
 const STORED_REPLAYS: (u32, u32) = (3, 300);
 /// Replays that measure a reproduction rate.
@@ -39,7 +37,7 @@ impl Recipe {
         let mut lines: Vec<&str> = schedule.lines().filter(|line| !line.starts_with('#')).collect();
         for arg in target {
             let is_same = |flag: String| {
-                if LISTS.contains(&flag_name(arg)) {
+                if PARAMETER_FLAGS.contains(&flag_name(arg)) {
                     secrets::restore(&flag) == *arg
                 } else {
                     flag_name(&flag) == flag_name(arg)
@@ -58,6 +56,7 @@ impl Recipe {
         Recipe {
             args,
             schedule: Some(lines.join("\n") + "\n"),
+            profile: self.profile.clone(),
             crash_test: None,
             is_speed_chosen: self.is_speed_chosen,
         }
@@ -120,43 +119,34 @@ impl Group {
 /// Lists the replays of earlier failures in rounds, most recent failure first. Each gets enough that passing them
 /// all would hardly be luck. Shrunk and full schedules alternate.
 pub(super) fn stored(past: &[Record], tonight: &Record) -> VecDeque<Stored> {
-    let mut groups = Vec::from_iter(by_signature(past));
-    groups.retain(|(_, seen)| {
-        let (record, group) = seen[0];
+    let mut trends = Vec::from_iter(Chronicle::of(past).trends);
+    trends.retain(|(_, trend)| {
         // The shard that found a failure has it, even if the machines do not share their history.
-        let is_own = tonight.settings.shard.owns(record.settings.shard.index - 1);
-        is_own && !is_inconclusive(group.code) && group.runs > group.transient
+        let is_own = tonight.settings.shard.owns(trend.newest.settings.shard.index - 1);
+        is_own && !is_inconclusive(trend.group.code) && trend.group.runs > trend.group.transient
     });
-    groups.sort_by_key(|(_, seen)| Reverse(seen[0].0.started_ms));
-    let nights = super::nights::split(past);
-    let rounds = Vec::from_iter(groups.iter().map(|(signature, _)| {
-        let trend = Trend::of(signature, &nights);
+    trends.sort_by_key(|(_, trend)| Reverse(trend.newest.started_ms));
+    let mut replays = Vec::new();
+    for (signature, trend) in trends {
         let needed = trend.rate().passes_for(LUCK_MAX, STORED_REPLAYS.1);
-        u64::from(needed.saturating_sub(trend.passes()).max(STORED_REPLAYS.0))
-    }));
-    let mut replays = VecDeque::new();
-    for round in 0..rounds.iter().copied().max().unwrap_or(0) {
-        for ((signature, seen), _) in groups.iter().zip(&rounds).filter(|(_, rounds)| round < **rounds) {
-            let (code, example) = (seen[0].1.code, &seen[0].1.examples[0]);
-            let (record, recipe) = match best(seen).filter(|_| round % 2 == 0) {
-                Some((record, triage)) => (record, &triage.recipe),
-                None => (seen[0].0, &example.recipe),
+        let rounds = u64::from(needed.saturating_sub(trend.passes()).max(STORED_REPLAYS.0));
+        let example = &trend.group.examples[0];
+        for round in tonight.replays.get(signature).map_or(0, |done| done.runs)..rounds {
+            let (record, recipe) = match trend.triage {
+                Some((record, triage)) if round % 2 == 0 => (record, &triage.recipe),
+                _ => (trend.newest, &example.recipe),
             };
-            if let Some(recipe) = recipe.retarget(&record.settings, &tonight.settings)
-                && tonight.replays.get(*signature).is_none_or(|done| done.runs <= round)
-            {
-                let signature = (*signature).to_owned();
-                replays.push_back(Stored { signature, code, recipe, time_ms: example.time_ms });
+            if let Some(recipe) = recipe.retarget(&record.settings, &tonight.settings) {
+                let signature = signature.to_owned();
+                replays.push((
+                    round,
+                    Stored { signature, code: trend.group.code, recipe, time_ms: example.time_ms },
+                ));
             }
         }
     }
-    replays
-}
-
-/// Returns the most useful triage among the occurrences of a group.
-pub(super) fn best<'a>(seen: &[(&'a Record, &'a Group)]) -> Option<(&'a Record, &'a Triage)> {
-    let all = seen.iter().rev().filter_map(|(record, group)| Some((*record, group.triage.as_ref()?)));
-    all.max_by_key(|(_, triage)| (triage.rate.failed > 0, triage.shrunk_from.is_some()))
+    replays.sort_by_key(|(round, _)| *round);
+    replays.into_iter().map(|(_, stored)| stored).collect()
 }
 
 /// Returns tonight's groups that still lack a short, reproducible recipe, with new ones first.
@@ -167,9 +157,10 @@ pub(super) fn pending<'a>(past: &[Record], tonight: &'a Record) -> Vec<(&'a Stri
     let earlier = |signature: &'a str| past.iter().filter_map(move |record| record.groups.get(signature));
     let mut groups = Vec::from_iter(tonight.groups.iter().filter(|(signature, group)| {
         // A missed limit counts once its retry has missed it too.
-        (is_bug(group.code) || (!is_inconclusive(group.code) && group.runs > group.transient + 1))
+        (is_bug(group.code)
+            || (!is_inconclusive(group.code) && group.runs > group.transient + group.accepted_runs + 1))
             && group.triage.is_none()
-            && tonight.accepts(signature).is_none()
+            && group.runs > group.accepted_runs
             && !earlier(signature).any(|group| group.triage.as_ref().is_some_and(is_done))
     }));
     groups.sort_by_key(|(signature, group)| (earlier(signature).next().is_some(), group.code));

@@ -14,6 +14,11 @@ use ordeal_results::verdict::histories::phase_ns;
 use ordeal_run::spec::Checks;
 use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME};
 
+/// The directory, within a run's own, of its replays at speed 1 that failed.
+pub(crate) const REAL_TIME_DIR: &str = "speed-1";
+/// The same for the replays of `shrink` that showed another failure.
+pub(crate) const OTHER_FAILURES_DIR: &str = "other-failures";
+
 /// The process in which a command executes its runs.
 pub enum Entry {
     /// A sandboxed process, which printed all output and exited with this code.

@@ -258,7 +258,10 @@ impl Entry {
     fn of_nights(&self) -> Option<Vec<Entry>> {
         let records = store::read_records(&self.dir).ok()?;
         let is_running = store::is_in_use(&self.dir);
-        let nights = Report::of_each_night(&self.dir, &records).rev().enumerate();
+        let nights = Vec::from_iter(Report::of_each_night(&self.dir, &records, |_| true))
+            .into_iter()
+            .rev()
+            .enumerate();
         let entry = |(age, report): (usize, Report)| Entry {
             night: (age > 0).then(|| report.id().to_owned()),
             started: local(report.started()),

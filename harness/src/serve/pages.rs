@@ -155,8 +155,9 @@ fn night_page(dir: &Path, id: Option<&str>) -> Result<(Trust, String), Error> {
 
 fn night_report(dir: &Path, id: Option<&str>) -> Result<Report, Error> {
     let records = read_records(dir).map_err(Error::unreadable)?;
-    let mut nights = Report::of_each_night(dir, &records).rev();
-    nights.find(|report| id.is_none_or(|id| report.has_record(id))).ok_or_else(Error::not_found)
+    let id = id.or(records.last().map(|record| record.id.as_str()));
+    let mut nights = Report::of_each_night(dir, &records, |night| night.iter().any(|it| Some(&*it.id) == id));
+    nights.next().ok_or_else(Error::not_found)
 }
 
 fn stored(page: &Path) -> Option<String> {

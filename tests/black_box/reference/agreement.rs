@@ -9,7 +9,7 @@ use std::time::Instant;
 use reference::{Defect, Harm, Truth};
 
 use super::draw::Draw;
-use super::run::{Run, concurrently, is_supported};
+use super::run::{Run, concurrently, is_supported, seeds};
 
 const SEEDS_DEFAULT: Range<u64> = 0..6;
 /// The share of the sound draws that must exit with 0, and how many it takes to measure that.
@@ -28,12 +28,7 @@ fn exit_codes_agree_with_the_truth() {
     if !is_supported() {
         return;
     }
-    let seeds = std::env::var("ORDEAL_REFERENCE_SEEDS").map_or(SEEDS_DEFAULT, |text| {
-        let (first, end) = text.split_once("..").expect("a range like 0..300");
-        first.parse().unwrap()..end.parse().unwrap()
-    });
-    assert!(!seeds.is_empty());
-    let trials = concurrently(Vec::from_iter(seeds).into_iter(), Trial::run);
+    let trials = concurrently(seeds(SEEDS_DEFAULT), Trial::run);
     print_totals(&trials);
 
     let disagreements = trials.iter().filter(|trial| trial.disagreement().is_some()).count();

@@ -136,7 +136,7 @@ impl fmt::Display for Draw {
     }
 }
 
-fn kind_for(fault: Fault) -> &'static str {
+pub(super) fn kind_for(fault: Fault) -> &'static str {
     match fault {
         Fault::Restart => "kill",
         Fault::PowerLoss => "power",
@@ -171,6 +171,6 @@ fn schedule(rng: &mut Pcg64Mcg, mut kinds: [&str; 2]) -> String {
     lines
 }
 
-fn pick<T: Copy>(rng: &mut Pcg64Mcg, choices: &[T]) -> T {
+pub(super) fn pick<T: Copy>(rng: &mut Pcg64Mcg, choices: &[T]) -> T {
     *choices.choose(rng).expect("a choice")
 }

@@ -4,4 +4,5 @@ mod agreement;
 mod combinations;
 mod draw;
 mod effects;
+mod nights;
 mod run;

@@ -1,6 +1,7 @@
 //! Runs of the reference server, each in a directory of its own, and many at once.
 
 use std::fs::{self, File};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Child;
 use std::sync::Mutex;
@@ -98,6 +99,16 @@ impl Drop for Run {
 /// Skips the test unless the machine has all faults that the server's runs use.
 pub(super) fn is_supported() -> bool {
     require(&[Need::PacketFaults, Need::SimulatedDisks])
+}
+
+/// Returns the seeds that `ORDEAL_REFERENCE_SEEDS` names, or else `default`.
+pub(super) fn seeds(default: Range<u64>) -> std::vec::IntoIter<u64> {
+    let seeds = std::env::var("ORDEAL_REFERENCE_SEEDS").map_or(default, |text| {
+        let (first, end) = text.split_once("..").expect("a range like 0..300");
+        first.parse().unwrap()..end.parse().unwrap()
+    });
+    assert!(!seeds.is_empty());
+    Vec::from_iter(seeds).into_iter()
 }
 
 /// Calls `job` with each input, several at once, and returns the results in any order.

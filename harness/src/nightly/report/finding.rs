@@ -8,11 +8,11 @@ use ordeal_results::artifacts::RealTimeReplay;
 use serde::Serialize;
 
 use super::changes::{Absence, Builds};
-use super::{date, duration, plural};
-use crate::nightly::record::{self, Example, Group, Rate, Recipe, Record, group_id};
+use super::{NIGHTS_MAX, date, duration, plural};
+use crate::nightly::known::is_name_of;
+use crate::nightly::record::{self, Example, Rate, Record, group_id};
 use crate::nightly::store::{FAILURES, SCHEDULES};
 use crate::nightly::trend::Trend;
-use crate::nightly::triage;
 use crate::run::child::STDERR;
 
 /// A group of failures over all nights.
@@ -24,8 +24,13 @@ pub(super) struct Finding {
     pub(super) status: Status,
     /// Whether the night before did not have it, but an earlier one had.
     pub(super) returned: bool,
-    /// Whether this night had it, replayed it, or ran a profile that has found it.
+    /// Whether this night had it or replayed it, and otherwise why a replay did not work.
     pub(super) tested: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_replayed: Option<String>,
+    /// Whether a night of the trend had it.
+    #[serde(skip)]
+    pub(super) is_recent: bool,
     /// Whether either this night or the one before had it.
     #[serde(skip)]
     pub(super) has_changed: bool,
@@ -37,6 +42,10 @@ pub(super) struct Finding {
     pub(super) fails_night: bool,
     /// The reason that the configuration gives for accepting it.
     pub(super) accepted: Option<String>,
+    /// The runs of this night that it accepts, and the conditions that the others did not meet.
+    accepted_runs: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    accepted_only_with: Vec<String>,
     /// Runs of this night, and how many of them passed when retried.
     pub(super) runs: u64,
     pub(super) transient: u64,
@@ -94,55 +103,72 @@ impl Finding {
         self.named_message.as_ref().unwrap_or(&self.message)
     }
 
-    /// `seen` lists the group's occurrences, newest first.
-    pub(super) fn new(
-        dir: &Path,
-        signature: &str,
-        seen: &[(&Record, &Group)],
-        nights: &[&[Record]],
-    ) -> Finding {
-        let (tonight, trend) = (nights[nights.len() - 1], Trend::of(signature, nights));
-        let ((is_present, was_present), streak) = (trend.last_two(), trend.streak());
+    /// `trend` is the course of the group up to the last of `nights`.
+    pub(super) fn new(dir: &Path, signature: &str, trend: &Trend<'_>, nights: &[&[Record]]) -> Finding {
+        let tonight = nights[nights.len() - 1];
+        let Trend { newest, group, was_present, .. } = *trend;
+        let is_present = trend.is_present();
+        let is_tested = trend.last_tested + 1 == nights.len();
+        let inconclusive = record::is_inconclusive(group.code) || trend.is_transient;
         let status = match (is_present, was_present) {
             (false, _) => Status::NoLongerSeen,
-            (true, _) if !trend.is_current => Status::NotTested,
+            // An inconclusive run is never replayed.
+            (true, _) if !is_tested && inconclusive => Status::NoLongerSeen,
+            (true, _) if !is_tested => Status::NotTested,
             (true, true) => Status::Known,
-            (true, false) if streak.as_ref().is_some_and(|streak| streak.is_return) => Status::Returned,
+            (true, false) if trend.streak.is_return => Status::Returned,
             (true, false) => Status::New,
         };
-        let ((newest, group), id) = (seen[0], group_id(signature));
+        let id = group_id(signature);
         let current = Vec::from_iter(tonight.iter().filter_map(|record| record.groups.get(signature)));
-        let replays = tonight.iter().filter_map(|record| record.replays.get(signature));
-        let replays =
-            replays.fold(Rate::default(), |a, b| Rate { failed: a.failed + b.failed, runs: a.runs + b.runs });
-        let (example, triage) = (&group.examples[0], triage::best(seen).map(|(_, triage)| triage));
+        let mut replays = Rate::default();
+        for rate in tonight.iter().filter_map(|record| record.replays.get(signature)) {
+            replays.add(*rate);
+        }
+        let example = &group.examples[0];
+        let triage = trend.triage.map(|(_, triage)| triage);
         let recipe = triage.map_or(&example.recipe, |triage| &triage.recipe);
-        let examples = seen.iter().flat_map(|(_, group)| &group.examples).take(record::EXAMPLES_MAX);
+        let schedule_path = recipe.schedule.as_ref().map(|_| dir.join(SCHEDULES).join(&id));
+        let examples = trend.kept.iter().map(|run| run.example);
         let mut images =
             examples.clone().filter_map(|it| Some(dir.join(FAILURES).join(&it.id).join(it.image.as_ref()?)));
         let image = images.find(|image| image.exists());
         let reports = examples.filter_map(|example| Link::new(dir, example));
+        let not_replayed = tonight.iter().find_map(|record| record.not_replayed.get(signature));
+        let known = &tonight[0].settings.config.known;
+        let entry = known.iter().find(|entry| is_name_of(&entry.signature, signature));
+        let accepted = match current[..] {
+            [] => entry.map(|entry| entry.reason.clone()),
+            _ => current.iter().find_map(|group| group.accepted.clone()),
+        };
         Finding {
             signature: signature.to_owned(),
             code: group.code,
             status,
             returned: status == Status::Returned,
-            tested: trend.is_current,
-            has_changed: trend.is_current && is_present != was_present,
-            builds: streak.as_ref().map(Builds::of).unwrap_or_default(),
-            absence: (!is_present).then(|| Absence::of(&trend)),
-            inconclusive: record::is_inconclusive(group.code)
-                || seen.iter().all(|(_, group)| group.runs == group.transient),
+            tested: is_tested,
+            not_replayed: if is_tested { None } else { not_replayed.cloned() },
+            has_changed: is_tested && is_present != was_present,
+            is_recent: nights.len() - trend.last_seen <= NIGHTS_MAX,
+            builds: Builds::of(&trend.streak),
+            absence: (!is_present).then(|| Absence::of(trend)),
+            inconclusive,
             fails_night: tonight.iter().any(|record| record.is_failed_by(signature)),
-            accepted: tonight.iter().find_map(|record| record.accepts(signature)).map(str::to_owned),
+            accepted,
+            accepted_runs: current.iter().map(|group| group.accepted_runs).sum(),
+            accepted_only_with: current
+                .iter()
+                .map(|group| group.accepted_only_with.clone())
+                .max()
+                .unwrap_or_default(),
             runs: current.iter().map(|group| group.runs).sum(),
             transient: current.iter().map(|group| group.transient).sum(),
-            first_seen: date(seen[seen.len() - 1].0),
+            first_seen: date(trend.first),
             last_seen: date(newest),
             message: example.message.clone(),
             named_message: example.named_message.clone(),
             output: example.output.clone(),
-            command: command(dir, &id, newest, recipe),
+            command: recipe.command_line(&newest.settings, schedule_path.as_deref()),
             recheck: image
                 .map(|it| format!("ordeal crash-test --recheck {}", shell_word(&it.display().to_string()))),
             reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),
@@ -150,7 +176,7 @@ impl Finding {
             faults: recipe.faults(),
             shrunk_from: triage.and_then(|triage| triage.shrunk_from),
             replays,
-            at_speed_1: seen.iter().filter_map(|(_, group)| group.at_speed_1).max_by_key(|it| it.result),
+            at_speed_1: trend.at_speed_1,
             reports: reports.collect(),
             id,
         }
@@ -183,9 +209,18 @@ impl Finding {
             self.at_speed_1
                 .filter(RealTimeReplay::is_partial)
                 .map(|_| "add --speed 1 to its command to replay the whole schedule".to_owned()),
-            self.accepted.as_ref().map(|reason| format!("accepted: {reason}")),
+            self.not_replayed.as_ref().map(|reason| format!("not replayed: {reason}")),
+            self.acceptance(),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join("; ")
+    }
+
+    fn acceptance(&self) -> Option<String> {
+        if self.accepted_only_with.is_empty() {
+            return self.accepted.as_ref().map(|reason| format!("accepted: {reason}"));
+        }
+        let others = plural(self.runs.saturating_sub(self.accepted_runs), "run");
+        Some(format!("accepted only with {}, which {others} lacked", self.accepted_only_with.join(", or ")))
     }
 }
 
@@ -214,16 +249,4 @@ impl fmt::Display for Status {
             Status::NoLongerSeen => "no longer seen",
         })
     }
-}
-
-fn command(dir: &Path, id: &str, record: &Record, recipe: &Recipe) -> String {
-    let path = dir.join(SCHEDULES).join(id);
-    let schedule = recipe.schedule.as_ref().map(|_| format!("--schedule={}", path.display()));
-    let mut words = Vec::from_iter(
-        record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", shell_word(name))),
-    );
-    let (subcommand, args) = recipe.command(&record.settings.target);
-    words.push(format!("ordeal {subcommand}"));
-    words.extend(args.iter().chain(&schedule).map(|arg| shell_word(arg)));
-    words.join(" ")
 }

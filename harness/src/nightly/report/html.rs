@@ -58,8 +58,10 @@ impl Report {
             (links(root, "Runs of the canary", &self.canary_runs))
             @for (title, groups) in self.sections() {
                 h2 { (title) }
-                @for group in groups { (self.group_html(root, group)) }
+                // The page of each night stays for good, so it must not grow with their number.
+                @for group in groups { @if root.is_empty() || group.is_recent { (self.group_html(root, group)) } }
             }
+            (self.warnings_html())
             h2 { "Coverage" }
             (self.roles_html())
             (self.situations_html())
@@ -105,6 +107,18 @@ impl Report {
                 }
                 @if !schedule.is_empty() {
                     details { summary { "Schedule" } pre { (Text(schedule)) } }
+                }
+            }
+        }
+    }
+
+    fn warnings_html(&self) -> Markup {
+        html! {
+            @if !self.warnings.is_empty() {
+                h2 { "Warnings" }
+                @for warning in &self.warnings {
+                    p.warning { (Text(warning.line())) }
+                    @if let Some(command) = &warning.command { pre { (Text(command)) } }
                 }
             }
         }

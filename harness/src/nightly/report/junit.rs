@@ -49,11 +49,13 @@ impl Report {
     fn cases(&self) -> Vec<Case<'_>> {
         let problems = Vec::from_iter(self.night.problems.iter().map(|problem| problem.what.as_str()));
         let result = (!problems.is_empty()).then(|| ("error", problems.join("; ")));
+        let mut notes = self.notices();
+        notes.extend(self.warnings.iter().map(|warning| format!("warning: {}", warning.line())));
         let mut cases = vec![Case {
             class: "night",
             name: "canary and completeness",
             result,
-            body: self.notices().join("\n"),
+            body: notes.join("\n"),
             time_ms: 0,
         }];
         for group in self.sections().into_iter().flat_map(|(_, groups)| groups) {

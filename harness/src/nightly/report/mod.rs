@@ -8,8 +8,10 @@ mod junit;
 mod pages;
 mod stored;
 mod text;
+mod warnings;
 mod weak;
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,11 +29,12 @@ use self::changes::NightBuild;
 use self::coverage::NightCoverage;
 use self::finding::{Finding, Link, Status};
 pub(super) use self::pages::page_of;
+use self::warnings::AmbiguousEntry;
 use self::weak::WeakProfile;
 use super::build::Build;
-use super::record::{self, Counts, ProfileStats, Record, State, group_id};
+use super::record::{self, Counts, ProfileStats, Record, State, Warning, group_id};
 use super::store::{self, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
-use super::trend::has_tested;
+use super::trend::{Chronicle, has_tested};
 use crate::run::child::most_severe;
 
 /// The page lists all assertions that never held.
@@ -55,6 +58,10 @@ pub(crate) struct Report {
     night: Night,
     /// The reasons why the night is weak.
     weak: Vec<WeakProfile>,
+    /// The warnings of the runs that do not fail the night.
+    warnings: Vec<Warning>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ambiguous_known: Vec<AmbiguousEntry>,
     canary_runs: Vec<Link>,
     groups: Vec<Finding>,
     profiles: BTreeMap<String, ProfileStats>,
@@ -124,13 +131,22 @@ pub(super) struct NightProblem {
 impl Report {
     /// `records` must not be empty. If `is_merged`, the newest night must have all of its shards.
     pub(crate) fn new(dir: &Path, records: &[Record], is_merged: bool) -> Report {
-        let all = super::nights::split(records);
+        let chronicle = Chronicle::of(records);
+        let nights = chronicle.nights.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged));
+        Report::of(dir, &chronicle, nights.collect(), usize::MAX)
+    }
+
+    /// Reports on the last night of a chronicle. `nights` are the rows of the trend, the newest first. A group that has
+    /// not been seen in the last `age_max` nights is left out.
+    fn of(dir: &Path, chronicle: &Chronicle<'_>, nights: Vec<Night>, age_max: usize) -> Report {
+        let all = &chronicle.nights;
         let tonight = *all.last().expect("there is a record");
-        let nights =
-            Vec::from_iter(all.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged)));
-        let groups = record::by_signature(records);
-        let mut groups =
-            Vec::from_iter(groups.iter().map(|(signature, seen)| Finding::new(dir, signature, seen, &all)));
+        let mut groups = Vec::new();
+        for (signature, trend) in &chronicle.trends {
+            if all.len() - trend.last_seen <= age_max {
+                groups.push(Finding::new(dir, signature, trend, all));
+            }
+        }
         groups.sort_by_key(|group| (!group.fails_night, group.status, group.code, Reverse(group.runs)));
         let canary_runs = tonight.iter().flat_map(|record| &record.canary.runs);
         Report {
@@ -140,6 +156,8 @@ impl Report {
             chosen_speed: tonight.iter().filter_map(|record| record.chosen_speed).max(),
             night: nights[0].clone(),
             weak: weak::of_night(tonight),
+            warnings: Warning::of_night(tonight),
+            ambiguous_known: AmbiguousEntry::of_night(tonight),
             canary_runs: canary_runs.filter_map(|run| Link::new(dir, run)).collect(),
             groups,
             profiles: weak::profiles(tonight),
@@ -157,23 +175,32 @@ impl Report {
         }
     }
 
-    /// Returns the report that each night had on its morning, the oldest first.
-    pub(crate) fn of_each_night(dir: &Path, records: &[Record]) -> impl DoubleEndedIterator<Item = Report> {
-        let mut end = 0;
-        let nights = super::nights::split(records).into_iter().map(|night| {
-            end += night.len();
-            (&records[..end], night[0].merged_ms.is_some())
-        });
-        Vec::from_iter(nights).into_iter().map(|(known, is_merged)| Report::new(dir, known, is_merged))
+    /// Returns the report that each `wanted` night had on its morning, the oldest first. It lacks the groups that had
+    /// left the trend by then.
+    pub(crate) fn of_each_night<'a>(
+        dir: &'a Path,
+        records: &'a [Record],
+        mut wanted: impl FnMut(&[Record]) -> bool + 'a,
+    ) -> impl Iterator<Item = Report> + 'a {
+        let mut chronicle = Chronicle::default();
+        let mut rows: Vec<OnceCell<Night>> = Vec::new();
+        super::nights::split(records).into_iter().filter_map(move |night| {
+            chronicle.add(night);
+            rows.push(OnceCell::new());
+            if !wanted(night) {
+                return None;
+            }
+            let mut nights = Vec::new();
+            for (row, night) in rows.iter().zip(&chronicle.nights).rev().take(NIGHTS_MAX) {
+                nights.push(row.get_or_init(|| Night::new(night, night[0].merged_ms.is_some())).clone());
+            }
+            Some(Report::of(dir, &chronicle, nights, NIGHTS_MAX))
+        })
     }
 
     /// The id of the night's first record.
     pub(crate) fn id(&self) -> &str {
         &self.night.records[0]
-    }
-
-    pub(crate) fn has_record(&self, id: &str) -> bool {
-        self.night.records.iter().any(|own| own == id)
     }
 
     pub(crate) fn started(&self) -> jiff::Timestamp {
@@ -249,10 +276,12 @@ impl Report {
         format!("{}: {findings}", self.night.result())
     }
 
-    /// The lines that precede the findings: reasons to fail, and weak profiles.
+    /// The lines that precede the findings: reasons to fail, entries that accept nothing, and weak profiles.
     fn notices(&self) -> Vec<String> {
-        let weak = weak::notices(&self.weak);
-        self.night.problems.iter().map(|problem| problem.what.clone()).chain(weak).collect()
+        let mut lines = Vec::from_iter(self.night.problems.iter().map(|problem| problem.what.clone()));
+        lines.extend(self.ambiguous_known.iter().map(AmbiguousEntry::notice));
+        lines.extend(weak::notices(&self.weak));
+        lines
     }
 
     /// The sections of a report that have any groups.
@@ -493,7 +522,10 @@ fn problems(record: &Record) -> Vec<NightProblem> {
             ),
             None if canary.attempts == 0 => problem(Cause::Requirement, "the canary did not finish"),
             None => {
-                problem(Cause::Requirement, "the canary passed, so this night could have missed violations")
+                let hint =
+                    if canary.attempts == 1 { "; a longer --budget gives it more than one run" } else { "" };
+                let what = format!("the canary passed, so this night could have missed violations{hint}");
+                problem(Cause::Requirement, &what)
             }
         });
     }

@@ -4,7 +4,7 @@ use maud::{DOCTYPE, html};
 
 use super::Report;
 use crate::nightly::record::Record;
-use crate::nightly::store::{self, PAGES, Store};
+use crate::nightly::store::{self, FAILURES, PAGES, Store};
 
 /// Returns the path of a record's page within the store.
 pub(in crate::nightly) fn page_of(record_id: &str) -> String {
@@ -12,12 +12,23 @@ pub(in crate::nightly) fn page_of(record_id: &str) -> String {
 }
 
 impl Report {
-    /// Writes the pages of all nights but the newest, whose links may lead to runs that have been deleted since.
-    pub(crate) fn write_earlier_pages(store: &Store, records: &[Record]) -> anyhow::Result<()> {
-        Report::of_each_night(&store.dir, records)
-            .rev()
-            .skip(1)
-            .try_for_each(|report| report.write_own_page(store))
+    /// Brings the pages of all nights but the newest up to date. Those are the pages that are missing or link to a run
+    /// that has been deleted, and those from the record at `first_changed` on.
+    pub(crate) fn write_earlier_pages(
+        store: &Store,
+        records: &[Record],
+        first_changed: Option<usize>,
+    ) -> anyhow::Result<()> {
+        let mut end = 0;
+        let is_outdated = |night: &[Record]| {
+            end += night.len();
+            let has_changed = first_changed.is_some_and(|at| at < end);
+            end < records.len() && (has_changed || night.iter().any(|record| !is_intact(store, &record.id)))
+        };
+        for report in Report::of_each_night(&store.dir, records, is_outdated) {
+            report.write_own_page(store)?;
+        }
+        Ok(())
     }
 
     /// The other shards of a night lead to the page of its first.
@@ -34,4 +45,12 @@ impl Report {
         }
         Ok(())
     }
+}
+
+/// Returns whether a record has a page, and all runs exist to which that links.
+fn is_intact(store: &Store, record_id: &str) -> bool {
+    let Ok(page) = std::fs::read_to_string(store.dir.join(page_of(record_id))) else { return false };
+    let start = format!("href=\"../{FAILURES}/");
+    let mut links = page.split(&start).skip(1).filter_map(|rest| rest.split('"').next());
+    links.all(|path| store.dir.join(FAILURES).join(path).exists())
 }

@@ -6,6 +6,7 @@ use ordeal_output::escape::{markdown as escape, markdown_block};
 use super::{Report, Status};
 
 const CHANGES: &str = "Since the last night";
+const WARNINGS: &str = "Warnings";
 /// Groups per section. The page has all of them.
 const TERMINAL_GROUPS_MAX: usize = 5;
 const MARKDOWN_GROUPS_MAX: usize = 30;
@@ -37,6 +38,13 @@ impl Report {
                 lines.extend(group.fails_night.then(|| format!("    {}", group.command)));
             }
             lines.extend(omitted(groups.len(), TERMINAL_GROUPS_MAX));
+        }
+        if !self.warnings.is_empty() {
+            lines.extend([String::new(), WARNINGS.to_owned()]);
+            for warning in self.warnings.iter().take(TERMINAL_GROUPS_MAX) {
+                lines.push(format!("  {}", warning.line()));
+            }
+            lines.extend(omitted(self.warnings.len(), TERMINAL_GROUPS_MAX));
         }
         if self.by_role.roles.len() > 1 {
             lines.extend([String::new(), "Faults by role (operations during them)".to_owned()]);
@@ -77,6 +85,10 @@ impl Report {
                 }
             }
             blocks.extend(omitted(groups.len(), MARKDOWN_GROUPS_MAX));
+        }
+        if !self.warnings.is_empty() {
+            let items = self.warnings.iter().map(|warning| format!("- {}", escape(&warning.line())));
+            blocks.extend([format!("### {WARNINGS}"), Vec::from_iter(items).join("\n")]);
         }
         if self.by_role.roles.len() > 1 {
             blocks.push("### Faults by role (operations during them)".to_owned());

@@ -3,7 +3,7 @@
 //! Each run tests only a part, so the night is judged by what they cover together. A single profile matters only if it
 //! never ran, or if all of its runs had a flaw that more runs would not cure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_history::display::counted;
 use serde::Serialize;
@@ -85,6 +85,13 @@ pub(super) fn of_night(night: &[Record]) -> Vec<WeakProfile> {
     weak.sort_by_key(|profile| profile.passed == 0);
     if is_over && let Some(gap) = NightCoverage::of(&total).gap() {
         weak.push(WeakProfile::new(WHOLE_NIGHT, &total, vec![gap]));
+    }
+    let mut prevented = BTreeSet::from_iter(night.iter().flat_map(|record| &record.prevented_checks));
+    prevented.retain(|check| night.iter().all(|record| !record.completed_checks.contains(check)));
+    if !prevented.is_empty() {
+        let checks = Vec::from_iter(prevented.iter().map(ToString::to_string)).join(", ");
+        let reason = format!("accepted failures kept every run from these checks: {checks}");
+        weak.push(WeakProfile::new(WHOLE_NIGHT, &total, vec![reason]));
     }
     weak
 }

@@ -31,8 +31,9 @@ impl Runner<'_> {
         }
         // A run that only missed deadlines has made itself inconclusive after its replays.
         let mut has_doubt = replay.is_some() && outcome.code == Cause::Undecided.code();
-        for problem in &mut outcome.problems {
-            if problem.is_bug() && !self.is_established(problem) {
+        for at in 0..outcome.problems.len() {
+            if outcome.problems[at].is_bug() && !self.is_established(job, outcome, &outcome.problems[at]) {
+                let problem = &mut outcome.problems[at];
                 let text = format!("unconfirmed failure at speed {speed}: {}", problem.headline());
                 *problem = Problem { log: problem.log.take(), ..Problem::of(Cause::Undecided, text) };
                 has_doubt = true;
@@ -58,10 +59,8 @@ impl Runner<'_> {
     }
 
     /// Returns whether a failure needs no confirmation, because tonight has had one or the user accepts it.
-    fn is_established(&self, problem: &Problem) -> bool {
-        let tonight = self.tonight();
-        let mut names = [&problem.signature].into_iter().chain(&problem.aliases);
-        tonight.groups.contains_key(&problem.signature) || names.any(|name| tonight.accepts(name).is_some())
+    fn is_established(&self, job: &Job, outcome: &ChildRun, problem: &Problem) -> bool {
+        self.tonight().is_failed_by(&problem.signature) || self.accepting(job, outcome, problem).is_some()
     }
 
     fn return_to_real_time(&mut self) {

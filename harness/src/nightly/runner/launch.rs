@@ -9,13 +9,13 @@ use std::fs;
 use ordeal_crash::JOBS_VARIABLE;
 use ordeal_output::exit::Cause;
 use ordeal_output::secrets;
-use ordeal_plan::TIME_MS_MIN;
+use ordeal_run::after_failure::{self, AfterFailure};
 use ordeal_run::recovery::known::KNOWN_FAILURES_VARIABLE;
 
 use super::Runner;
 use super::job::{Job, Purpose, Task};
 use crate::nightly::config::{Time, flag_name, has_own_speed};
-use crate::nightly::record::{Example, Recipe, Record, STORED, State};
+use crate::nightly::record::{Example, Record, STORED};
 use crate::nightly::report::duration;
 use crate::nightly::scheduler::Draw;
 use crate::nightly::store::{MEMORY, WORK, at};
@@ -25,7 +25,6 @@ use crate::run::child::{self, Process, SKIP_REPLAY_VARIABLE};
 
 /// A run with one of these flags decides itself how long it restarts crash states.
 const OWN_AUDIT: [&str; 3] = ["--audit-time", "--schedule", "--scenario"];
-const CANARY_ATTEMPTS: u32 = 3;
 
 impl Runner<'_> {
     pub(super) fn next_task(&mut self) -> Option<Task> {
@@ -61,23 +60,6 @@ impl Runner<'_> {
                 Some(self.speed.factor()).filter(|speed| *speed > 1 && gains_from_speed(&recipe.args));
             Some(Task { purpose: Purpose::Explore { profile, speed, retry_of: None }, recipe, time_ms })
         })
-    }
-
-    pub(super) fn queue_canary(&mut self) {
-        let (mut args, canary) = (self.settings.config.canary().to_vec(), &self.tonight().canary);
-        if args.is_empty() || canary.caught {
-            return;
-        }
-        if canary.attempts < CANARY_ATTEMPTS {
-            let time_ms = (self.settings.run_ms << canary.attempts).min(self.left_ms() / 3).max(TIME_MS_MIN);
-            if args.iter().all(|arg| flag_name(arg) != "--time") {
-                args.push(format!("--time={}", Time(time_ms)));
-            }
-            let recipe = Recipe::of_run(self.settings.config.with_speed(args));
-            self.follow_ups.push_front(Task { purpose: Purpose::Canary, recipe, time_ms });
-        } else if self.settings.fail_fast {
-            self.final_state.get_or_insert(State::Finished);
-        }
     }
 
     /// Stored failures get up to a quarter of the budget.
@@ -130,11 +112,16 @@ impl Runner<'_> {
         })
     }
 
+    /// Returns a name for a run that no other run of the night has.
+    pub(super) fn next_id(&mut self) -> String {
+        self.tonight_mut().launched += 1;
+        format!("{}-{}", self.tonight().id, self.tonight().launched)
+    }
+
     pub(super) fn launch(&mut self, task: Task) -> anyhow::Result<()> {
         self.store.check_space()?;
-        self.tonight_mut().launched += 1;
+        let id = self.next_id();
         self.store.save(self.tonight())?;
-        let id = format!("{}-{}", self.tonight().id, self.tonight().launched);
         let dir = std::path::absolute(self.store.dir.join(WORK).join(&id))?;
         fs::create_dir(&dir).map_err(at(&dir))?;
         let mut command;
@@ -156,6 +143,9 @@ impl Runner<'_> {
             command = child::command(subcommand);
             let args = args.iter().map(|arg| secrets::restore(arg).into_owned());
             command.arg("--json").args(args).env(JOBS_VARIABLE, self.settings.jobs.to_string());
+            let is_canary = matches!(task.purpose, Purpose::Canary);
+            let after_failure = if is_canary { AfterFailure::Stop } else { AfterFailure::Finish };
+            command.env(after_failure::VARIABLE, after_failure.name());
             if matches!(task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
                 command.env(SKIP_REPLAY_VARIABLE, skipped_replays::list(self.tonight()));
             }

@@ -3,10 +3,13 @@
 //!
 //! The record is saved whenever a child starts or ends.
 
+mod canary;
 mod confirmation;
+mod failures;
 mod job;
 mod launch;
 mod results;
+mod stopping;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,14 +18,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use nix::sys::resource::UsageWho;
-use nix::sys::signal::Signal;
 use ordeal_base::text::one_line;
 use ordeal_base::units::millis;
 use ordeal_output::progress::{Screen, explain};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use self::job::{Job, Purpose, Task};
-use super::config::{Settings, Time};
+use self::job::{Job, Task};
+use super::config::Settings;
+use super::known::Known;
 use super::load::Load;
 use super::record::{Record, State};
 use super::repeats::Repeats;
@@ -40,12 +43,6 @@ pub(crate) const JOB_BYTES: u64 = 64 << 20;
 const TICK: Duration = Duration::from_millis(25);
 const DISK_EVERY_MS: u64 = 500;
 const REPORT_EVERY_MS: u64 = 60_000;
-/// From SIGTERM to SIGKILL. A terminated run still checks its history.
-const GRACE_MS: u64 = 8_000;
-/// Covers the limits that a run has for starting, recovering, final reads and checking.
-const HANG_MARGIN_MS: u64 = 300_000;
-/// A run may wait for a slow system's start, and for its recovery after the last episode and at the end.
-const HANG_START_TIMEOUTS: u64 = 10;
 /// The time by which a run is expected to exceed its `--time`, until one has passed.
 const OVERHEAD_MS: u64 = 1_000;
 
@@ -55,6 +52,7 @@ struct Runner<'a> {
     records: &'a mut [Record],
     settings: Settings,
     scheduler: Scheduler,
+    known: Known,
     repeats: Repeats,
     load: Load,
     speed: SpeedChoice,
@@ -74,6 +72,7 @@ struct Runner<'a> {
     job_bytes_max: u64,
     /// Set once no more children may start.
     final_state: Option<State>,
+    is_interrupted: bool,
 }
 
 /// Runs the night of the last record, whose clock has been running since `start`. An error ends the night and
@@ -89,7 +88,10 @@ pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
     if tonight.canary.error.is_some() {
         tonight.canary.attempts = 0;
     }
+    let known = Known::new(&tonight.settings.config.known, past);
+    tonight.ambiguous_known.extend(known.split());
     let mut runner = Runner {
+        known,
         settings: tonight.settings.clone(),
         scheduler: Scheduler::new(past, tonight),
         stored: triage::stored(past, tonight),
@@ -109,6 +111,7 @@ pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
         kept_bytes: 0,
         job_bytes_max: JOB_BYTES,
         final_state: None,
+        is_interrupted: false,
     };
     let aborted = |error: anyhow::Error| State::Aborted(explain(&error));
     runner.tonight_mut().state = runner.drive(start).unwrap_or_else(aborted);
@@ -131,13 +134,14 @@ impl Runner<'_> {
         }
         self.queue_canary();
         self.prune(0);
-        Report::write_earlier_pages(self.store, self.records)?;
+        Report::write_earlier_pages(self.store, self.records, None)?;
         let resumed_ms = self.now_ms();
         let (mut disk_due_ms, mut report_due_ms) = (0, 0);
         loop {
             let now_ms = resumed_ms + millis(start.elapsed());
             self.advance_clock(now_ms);
-            if interrupted.load(Ordering::Relaxed) && self.final_state.is_none() {
+            self.is_interrupted = interrupted.load(Ordering::Relaxed);
+            if self.is_interrupted && self.final_state.is_none() {
                 self.screen.say("interrupted: stopping the runs and writing the report");
                 self.final_state = Some(State::Interrupted);
             } else if now_ms >= self.settings.budget_ms {
@@ -195,31 +199,15 @@ impl Runner<'_> {
 
     /// Stops the children that are out of time, and records those that have ended.
     fn supervise(&mut self) -> anyhow::Result<()> {
-        let now_ms = self.now_ms();
         for index in (0..self.jobs.len()).rev() {
-            let job = &mut self.jobs[index];
-            let age_ms = now_ms - job.started_ms;
-            let is_shrink = matches!(job.task.purpose, Purpose::Shrink { .. });
-            let margin_ms = HANG_MARGIN_MS + HANG_START_TIMEOUTS * self.settings.start_timeout_ms;
-            let timeout = self.settings.config.timeout.unwrap_or(Time(2 * job.task.time_ms + margin_ms));
-            if self.final_state.is_some() && job.terminated_ms.is_none() {
-                job.terminated_ms = Some(now_ms);
-                job.process.signal(Signal::SIGTERM);
-            }
-            if let Some(status) = job.process.status() {
+            self.enforce_limits(index);
+            if let Some(status) = self.jobs[index].process.status() {
                 let job = self.jobs.remove(index);
                 self.count_cpu_time(&job);
                 self.finish(&job, status)?;
                 drop(job);
                 self.store.save(self.tonight())?;
                 self.prune(0);
-            } else if job.terminated_ms.is_some_and(|since_ms| now_ms >= since_ms + GRACE_MS)
-                || (is_shrink && age_ms >= job.task.time_ms)
-            {
-                // `shrink` always has its best schedule on disk.
-                job.process.signal(Signal::SIGKILL);
-            } else if !is_shrink && age_ms >= timeout.0 {
-                job.kill(format!("the run hung and was killed after {timeout}"));
             }
         }
         Ok(())

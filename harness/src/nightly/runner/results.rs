@@ -1,25 +1,22 @@
 //! Records the result of a job that has ended, and queues what follows from it.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use nix::sys::resource::UsageWho;
 use ordeal_output::exit::Cause;
-use ordeal_output::problem::Problem;
 
 use super::Runner;
+use super::canary::CANARY_FAULTS;
+use super::failures::retriable;
 use super::job::{Job, Purpose, Task};
 use crate::nightly::child_run::ChildRun;
 use crate::nightly::profiles::STALLS;
-use crate::nightly::record::{self, Example, Recipe, STORED, State, group_id, is_bug, is_inconclusive};
-use crate::nightly::retention;
-use crate::nightly::store::at;
-use crate::run::child::{self, STDERR, cpu_time};
+use crate::nightly::record::{Recipe, STORED, State, group_id, is_inconclusive};
+use crate::run::child::{self, cpu_time};
+use crate::run::replay::{OTHER_FAILURES_DIR, REAL_TIME_DIR};
 
-/// The profile that is named for a failure which a replay of another has shown.
-const TRIAGE: &str = "triage";
 /// A profile is given up after this many set-up errors in a row.
 const ERRORS_MAX: u32 = 6;
 
@@ -83,13 +80,11 @@ impl Runner<'_> {
     pub(super) fn finish(&mut self, job: &Job, status: ExitStatus) -> anyhow::Result<()> {
         if let Purpose::Shrink { signature, until_ms, .. } = &job.task.purpose {
             self.finish_shrink(job, signature, *until_ms);
-            return Ok(());
+            return self
+                .record_inner_replays(job, ChildRun::failures_in(&job.process.dir.join(OTHER_FAILURES_DIR)));
         }
-        let (dir, time_ms) = (&job.process.dir, self.now_ms() - job.started_ms);
-        let mut outcome = ChildRun::read(dir, status, job.task.recipe.crash_test.as_deref());
-        if let Some(reason) = job.killed.as_ref().filter(|_| !outcome.has_verdict()) {
-            outcome = ChildRun::error(dir, Cause::SetUp, reason);
-        }
+        let time_ms = self.now_ms() - job.started_ms;
+        let mut outcome = self.read_outcome(job, status);
         match job.task.purpose {
             Purpose::Replay { .. } => self.tonight_mut().triage_ms += time_ms,
             _ => {
@@ -100,8 +95,7 @@ impl Runner<'_> {
         if matches!(job.task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
             self.count_real_time(job, &outcome);
         }
-        let is_cut_off = job.terminated_ms.is_some() && job.killed.is_none() && !outcome.has_verdict();
-        if is_cut_off || outcome.code == Cause::Interrupted.code() {
+        if outcome.code == Cause::Interrupted.code() {
             return Ok(());
         }
         if ![0, Cause::NotLinearizable.code()].contains(&outcome.code) {
@@ -110,12 +104,21 @@ impl Runner<'_> {
         }
         let is_refused =
             [Cause::Usage, Cause::BadInput].iter().any(|cause| status.code() == Some(cause.code().into()));
+        self.add_lesser_anomalies(job, &mut outcome);
         let confirmation = self.doubt_failures(job, &mut outcome);
+        if !matches!(job.task.purpose, Purpose::Canary) {
+            self.note_warnings_and_checks(job, &outcome);
+            self.record_replays_at_speed_1(job, &outcome)?;
+        }
         match &job.task.purpose {
             Purpose::Canary => {
                 self.tonight_mut().usage.canary_ms += time_ms;
                 self.adapt_to(job, &outcome);
                 self.finish_canary(job, &outcome)?;
+            }
+            // Its faults may need a setting that only the canary has.
+            Purpose::Explore { profile, .. } if is_refused && profile == CANARY_FAULTS => {
+                self.log(&job.task, &format!("not tried: {}", outcome.message()));
             }
             Purpose::Explore { profile, speed, retry_of } => {
                 let profiles = &self.settings.config.profiles;
@@ -152,13 +155,17 @@ impl Runner<'_> {
                 }
             }
             // A schedule that this machine or version cannot run would otherwise fail every later night.
-            Purpose::Stored { .. } if is_refused => {
+            Purpose::Stored { signature, .. } if is_refused => {
                 self.log(&job.task, &format!("not replayed: {}", outcome.message()));
+                self.stored.retain(|stored| stored.recipe != job.task.recipe);
+                self.tonight_mut().not_replayed.insert(signature.clone(), outcome.message());
             }
             Purpose::Stored { signature, code } => {
-                if !is_inconclusive(outcome.code) {
-                    let replays = self.tonight_mut().replays.entry(signature.clone()).or_default();
-                    replays.note(outcome.reproduces(signature, *code));
+                match has_reproduced(job, &outcome, signature, *code) {
+                    Some(failed) => {
+                        self.tonight_mut().replays.entry(signature.clone()).or_default().note(failed)
+                    }
+                    None => _ = self.tonight_mut().not_replayed.insert(signature.clone(), outcome.message()),
                 }
                 self.finish_run(job, STORED, None, &outcome, confirmation)?;
             }
@@ -170,17 +177,36 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn finish_canary(&mut self, job: &Job, outcome: &ChildRun) -> anyhow::Result<()> {
-        let caught = outcome.code == Cause::NotLinearizable.code();
-        let error = (!caught && outcome.code != 0).then(|| outcome.message());
-        let text = if caught { "caught, as expected" } else { "passed, but must fail" };
-        self.log(&job.task, error.as_deref().unwrap_or(text));
-        let run = self.keep_run(job, &job.task.label(), outcome)?;
-        let canary = &mut self.tonight_mut().canary;
-        canary.runs.push(run);
-        (canary.attempts, canary.caught, canary.error) = (canary.attempts + 1, caught, error);
-        self.queue_canary();
-        Ok(())
+    /// Notes what a run has to say besides its failures. One that fails the night has a report of its own.
+    fn note_warnings_and_checks(&mut self, job: &Job, outcome: &ChildRun) {
+        let Some(result) = &outcome.result else { return };
+        let unevaluated = outcome.unevaluated_checks();
+        let due = result.summary.checks.iter().map(|result| result.check);
+        self.tonight_mut().completed_checks.extend(due.filter(|check| !unevaluated.contains(check)));
+        if outcome.problems.iter().any(|problem| self.accepting(job, outcome, problem).is_none()) {
+            return;
+        }
+        if job.terminated_ms.is_none() && outcome.problems.iter().all(|problem| problem.is_bug()) {
+            self.tonight_mut().prevented_checks.extend(unevaluated);
+        }
+        let recipe = job.task.recipe_as_run();
+        let command = recipe.schedule.is_none().then(|| recipe.command_line(&self.settings, None));
+        for text in &result.summary.warnings {
+            self.tonight_mut().add_warning(text, command.clone());
+        }
+    }
+
+    /// A replay at speed 1 may fail in another way than the run itself.
+    fn record_replays_at_speed_1(&mut self, job: &Job, outcome: &ChildRun) -> anyhow::Result<()> {
+        let Some(dir) = &outcome.dir else { return Ok(()) };
+        let mut replays = ChildRun::failures_in(&dir.join(REAL_TIME_DIR));
+        for replay in &mut replays {
+            replay
+                .problems
+                .retain(|other| outcome.problems.iter().all(|own| own.signature != other.signature));
+            replay.named_problems.clear();
+        }
+        self.record_inner_replays(job, replays)
     }
 
     fn finish_shrink(&mut self, job: &Job, signature: &str, until_ms: u64) {
@@ -209,22 +235,11 @@ impl Runner<'_> {
     ) -> anyhow::Result<()> {
         self.log(&job.task, outcome.problems.first().map_or("passed", |problem| &problem.signature));
         if let Some(group) = self.tonight_mut().groups.get_mut(signature)
-            && !is_inconclusive(outcome.code)
+            && let Some(failed) = has_reproduced(job, outcome, signature, group.code)
         {
-            group.record_replay(outcome.reproduces(signature, group.code));
+            group.record_replay(failed);
         }
-        // Replays must not raise the count of a group, but another bug may show only here.
-        let is_new = |problem: &&Problem| {
-            is_bug(problem.cause.code()) && !self.tonight().groups.contains_key(&problem.signature)
-        };
-        let mut new = Vec::from_iter(outcome.problems.iter().filter(is_new));
-        let doubted =
-            outcome.problems.iter().filter(|it| confirmation.is_some() && it.cause == Cause::Undecided);
-        new.extend(doubted);
-        let unaccepted = self.record_problems(job, TRIAGE, outcome, &new)?;
-        if let Some(recipe) = confirmation {
-            self.queue_retry(job, TRIAGE, recipe, retriable(&unaccepted));
-        }
+        self.record_new_failures(job, outcome, confirmation)?;
         if outcome.load_ms() > 0 {
             self.follow_ups.extend(self.next_replay(signature, until_ms));
         }
@@ -272,7 +287,10 @@ impl Runner<'_> {
             problems.retain(|problem| problem.cause != Cause::Undecided);
         }
         for problem in &problems {
-            if problem.cause == Cause::Cluster && !job.task.is_crash_test() {
+            // Under an entry with conditions, the same symptom may be another bug next time.
+            let is_settled =
+                self.known.always_accepts(problem) || self.accepting(job, outcome, problem).is_none();
+            if problem.cause == Cause::Cluster && is_settled && !job.task.is_crash_test() {
                 self.repeats.note(&problem.signature);
             }
         }
@@ -299,70 +317,6 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Adds some problems of a run to their groups. Returns the signatures and exit codes of those that are not accepted.
-    fn record_problems(
-        &mut self,
-        job: &Job,
-        profile: &str,
-        outcome: &ChildRun,
-        chosen: &[&Problem],
-    ) -> anyhow::Result<BTreeMap<String, u8>> {
-        let mut unaccepted = BTreeMap::new();
-        if chosen.is_empty() {
-            return Ok(unaccepted);
-        }
-        let run = self.keep_run(job, profile, outcome)?;
-        for (at, problem) in outcome.problems.iter().enumerate() {
-            if chosen.iter().all(|other| other.signature != problem.signature) {
-                continue;
-            }
-            let named = outcome.named_problems.get(at).filter(|named| named.message != problem.message);
-            let named_message = named.map(record::message);
-            let example =
-                Example { is_secondary: at > 0, named_message, image: outcome.image(at), ..run.clone() };
-            let signature = self.tonight_mut().add_problem(problem, example);
-            // The replays looked for the most serious problem.
-            if let Some(replay) = outcome.at_speed_1().filter(|_| at == 0) {
-                self.tonight_mut().groups.entry(signature.clone()).and_modify(|it| it.note_speed_1(replay));
-            }
-            self.log(&job.task, &format!("{signature} (group {})", group_id(&signature)));
-            if self.tonight().accepts(&signature).is_none() {
-                unaccepted.insert(signature, problem.cause.code());
-            }
-        }
-        Ok(unaccepted)
-    }
-
-    /// Returns the recipe that repeats a run, with the faults that it executed.
-    pub(super) fn recipe_of_failure(&self, job: &Job, outcome: &ChildRun) -> Recipe {
-        let recipe = job.task.recipe_as_run();
-        // The executed schedule of a set-up error may lack the fault that failed.
-        let summary = outcome.result.as_ref().map(|result| &result.summary);
-        let summary = summary.filter(|summary| summary.scenario.is_none() && !is_inconclusive(summary.exit));
-        match summary.and_then(|summary| fs::read_to_string(summary.run_dir().schedule()).ok()) {
-            Some(schedule) => recipe.with_schedule(&schedule, &self.settings.target),
-            None => recipe,
-        }
-    }
-
-    /// Moves the files of a run into the store.
-    fn keep_run(&self, job: &Job, profile: &str, outcome: &ChildRun) -> anyhow::Result<Example> {
-        let example = Example {
-            id: job.id.clone(),
-            profile: profile.to_owned(),
-            time_ms: (self.now_ms() - job.started_ms)
-                .saturating_sub(outcome.at_speed_1().map_or(0, |replay| replay.time_ms)),
-            message: outcome.message(),
-            recipe: self.recipe_of_failure(job, outcome),
-            ..Example::default()
-        };
-        let (run, kept) = (outcome.dir.as_ref().unwrap_or(&job.process.dir), self.store.failure(&job.id));
-        fs::rename(job.process.dir.join(STDERR), run.join(STDERR))
-            .and_then(|()| retention::adopt(run, &kept))
-            .map_err(at(&kept))?;
-        Ok(example)
-    }
-
     /// Ends the stalls of all optional profiles, because each further run with them would be weak too.
     fn give_up_stalls(&mut self, job: &Job, profile: &str, reason: String) {
         let pointless = self.scheduler.give_up_stalls();
@@ -385,9 +339,12 @@ impl Runner<'_> {
     }
 }
 
-/// Returns the signatures that a retry can clear. A busy machine can cause a set-up error, an unknown verdict or a missed
-/// limit, but no bug.
-fn retriable(codes: &BTreeMap<String, u8>) -> Vec<String> {
-    let passing = codes.iter().filter(|&(_, &code)| !is_bug(code) && code != Cause::OwnBug.code());
-    passing.map(|(signature, _)| signature.clone()).collect()
+/// Returns whether a replay has shown the failure of a group, or `None` if it has not got far enough to tell.
+fn has_reproduced(job: &Job, outcome: &ChildRun, signature: &str, code: u8) -> Option<bool> {
+    if outcome.reproduces(signature, code) {
+        return Some(true);
+    }
+    let is_whole =
+        job.terminated_ms.is_none() && outcome.has_verdict() && outcome.unevaluated_checks().is_empty();
+    (is_whole && !is_inconclusive(outcome.code)).then_some(false)
 }
