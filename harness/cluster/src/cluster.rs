@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
 use ordeal_base::node_id::NodeId;
-use ordeal_base::threads::Lock;
+use ordeal_base::threads::{Lock, concurrently};
 use ordeal_lab::Lab;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::{Disks, self_test};
 use ordeal_output::waits::Waits;
 use ordeal_system::client_pause::Pause;
-use ordeal_system::{NodeRole, System};
+use ordeal_system::{Diagnostic, NodeAccess, NodeRole, System};
 
 use crate::environment::{Environment, Purpose};
 use crate::launcher::Launcher;
@@ -220,6 +220,16 @@ impl Cluster {
     #[must_use]
     pub fn log_file(&self, node: NodeId) -> PathBuf {
         self.env.log_file(node)
+    }
+
+    /// Runs the system's diagnostics on all nodes at once, including spares.
+    pub fn diagnostics(&self) -> Vec<Diagnostic> {
+        let ask = |node| {
+            let access =
+                NodeAccess { node, address: self.env.address(node), namespace: self.lab().namespace(node) };
+            anyhow::Ok(self.system().diagnostics(&access))
+        };
+        concurrently(self.all_nodes(), ask).unwrap_or_default().concat()
     }
 
     /// Returns a function that writes lines to a log beside those of the nodes, and a data directory beside that.

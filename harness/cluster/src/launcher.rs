@@ -114,12 +114,7 @@ impl Launcher {
             self.mount_root(system, node)?;
             return system.exec_process(node, words);
         }
-        let main = system.node_processes(&self.place(node), false)?.swap_remove(0);
-        command.envs(main.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        if let Some(dir) = main.command.get_current_dir() {
-            command.current_dir(dir);
-        }
-        Ok(NodeProcess { command, ..main })
+        system.beside_main(&self.place(node), command)
     }
 
     /// Adds the variables that let the other threads of a Go program run during a stall.

@@ -1,7 +1,7 @@
 //! Reports: a summary for the terminal ([`text`], with `scope`), and `report.html`, a single file that needs no network.
 //!
 //! `page` assembles the HTML from sections. `diagnosis`, `counterexample` and `cycle` explain a failure, and `run`,
-//! `availability` and `stopped` describe a run, with the command in `repeat`. `explorer` lays out the timeline and the panes, which
+//! `availability`, `diagnostics` and `stopped` describe a run, with the command in `repeat`. `explorer` lays out the timeline and the panes, which
 //! the modules in `script/` draw from the data that `timeline`, `lanes`, `leaders`, `logs` and `messages` embed. `live` has
 //! those views for a run in progress, and `compare` sets two runs side by side.
 //!
@@ -18,6 +18,7 @@ pub mod compare;
 mod counterexample;
 mod cycle;
 pub mod diagnosis;
+pub mod diagnostics;
 pub mod entry;
 pub mod errors;
 mod explorer;

@@ -272,6 +272,9 @@ fn full(run: &RunResult) -> String {
         }
     }
     row("run", &summary.dir);
+    if let Some(names) = super::diagnostics::row(&run.dir) {
+        row("diagnostics", &names);
+    }
     let outcome = run.outcome();
     if let Some(history) = outcome.history.as_ref().filter(|_| has_begun) {
         row("history", history);

@@ -32,7 +32,7 @@ use ordeal_results::artifacts::{
 };
 use ordeal_results::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
 use ordeal_results::verdict::{RunFacts, conclude, histories, speed};
-use ordeal_system::System;
+use ordeal_system::{Diagnostic, System};
 use ordeal_workload::registry::Entry;
 
 /// A signal to the whole process tree may stop the nodes this long before the harness sees it.
@@ -56,6 +56,8 @@ pub struct Session<'a> {
     problems: Mutex<Vec<Problem>>,
     checks: Mutex<Checks>,
     reported_crashes: Mutex<Vec<Crash>>,
+    /// Taken before the nodes stop, when the verdict is not known yet. Only a failing run stores them.
+    diagnostics: Mutex<Vec<Diagnostic>>,
 }
 
 impl<'a> Session<'a> {
@@ -97,6 +99,7 @@ impl<'a> Session<'a> {
             problems: Mutex::default(),
             checks: Mutex::new(checks),
             reported_crashes: Mutex::default(),
+            diagnostics: Mutex::default(),
             plan,
             dir,
             origin,
@@ -132,6 +135,10 @@ impl<'a> Session<'a> {
         self.report_error(drive(&cluster));
         self.report_error(self.check_clients().and(cluster.clocks().check_speed()));
         self.report_error(self.phase("stop"));
+        if !self.interrupt.is_requested() {
+            *self.diagnostics.locked() =
+                self.screen.waits.during("the diagnostics", || cluster.diagnostics());
+        }
         self.report_crashes(&cluster);
         let _wait = self.screen.waits.begin("the nodes to stop");
         cluster.stop();
@@ -212,6 +219,9 @@ impl<'a> Session<'a> {
             self.dir.write_coverage(concluded.result.coverage.insert(coverage))
         });
         let passed = concluded.result.summary.exit == 0;
+        if !passed && let Err(error) = self.dir.write_diagnostics(self.diagnostics.locked().clone()) {
+            self.screen.say(&error.to_string());
+        }
         let reported = self.dir.write_report(&report::html(&concluded)).and(covered);
         // Written even if the report failed: a run without a summary counts as interrupted.
         match self.dir.write_result(&concluded.result).and(reported) {

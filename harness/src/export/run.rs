@@ -63,6 +63,10 @@ impl<'a> RunExport<'a> {
             writeln!(logs, "{line}")?;
         }
         logs.flush()?;
+        let diagnostics = ordeal_report::diagnostics::text(self.run, &|line| redactor.log_line(&line));
+        if !diagnostics.is_empty() {
+            fs::write(out.join("diagnostics.txt"), diagnostics)?;
+        }
         if self.run.history().exists() {
             copy_lines(&self.run.history(), &out.join("history.jsonl"), |line| redactor.history_line(line))?;
         }
@@ -135,6 +139,11 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
          all nodes, and `history.jsonl` the operations. They and the times above are those of the original run."
             .to_owned(),
     );
+    if !export.run.read_diagnostics().is_empty() {
+        blocks.push(
+            "`diagnostics.txt` has what each node said about its state at the end of that run.".to_owned(),
+        );
+    }
     markdown::join(&blocks)
 }
 

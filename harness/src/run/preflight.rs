@@ -1,12 +1,13 @@
 //! The steps of `ordeal system check`: starts a cluster without faults and compares the client's answers with
 //! known results, so that a mistake in the set-up is not later reported as a bug in the system.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use ordeal_base::text::one_line;
+use ordeal_base::text::{one_line, quote_tail};
 use ordeal_base::units::nanos;
 use ordeal_client::wire::{NodeId, ReadLevel};
 use ordeal_cluster::{Cluster, ClusterConfig};
@@ -22,7 +23,7 @@ use ordeal_run::commands::try_commands;
 use ordeal_run::jobs::try_jobs;
 use ordeal_run::spec::FileAdapter;
 use ordeal_system::op::probe::{PROBE_KEY, probe_write};
-use ordeal_system::{ClientSetup, Contact, System, SystemClient};
+use ordeal_system::{ClientSetup, Contact, Diagnostic, System, SystemClient};
 use ordeal_workload::load::trial;
 use ordeal_workload::registry;
 
@@ -96,7 +97,32 @@ fn start_cluster(
         })?;
         passed(table, &value.to_string());
     }
+    if let Some(names) = try_diagnostics(&cluster)? {
+        passed("diagnostics", &names);
+    }
     Ok(cluster)
+}
+
+/// Checks that each diagnostic succeeds on some node, as one may suit only the leader. Says on how many it does.
+fn try_diagnostics(cluster: &Cluster) -> anyhow::Result<Option<String>> {
+    let mut by_name: BTreeMap<String, Vec<Diagnostic>> = BTreeMap::new();
+    for answer in cluster.diagnostics() {
+        by_name.entry(answer.name.clone()).or_default().push(answer);
+    }
+    let mut counts = Vec::new();
+    for (name, answers) in &by_name {
+        let succeeded = answers.iter().filter(|answer| answer.error.is_none()).count();
+        if succeeded == 0 {
+            let Diagnostic { node, error, output, .. } = &answers[0];
+            bail!(
+                "[diagnostics.{name}] on {node}: {}{}\nhint: it failed on every node; correct its steps in the system file",
+                error.as_deref().unwrap_or_default(),
+                quote_tail(output)
+            );
+        }
+        counts.push(format!("{name} on {succeeded} of {}", counted(answers.len(), "node")));
+    }
+    Ok((!counts.is_empty()).then(|| counts.join(", ")))
 }
 
 fn check_cluster(

@@ -9,6 +9,7 @@ pub mod build;
 mod capabilities;
 pub mod client_pause;
 mod clients;
+mod diagnostic;
 pub mod external;
 pub mod faults;
 pub mod maelstrom;
@@ -31,6 +32,7 @@ use ordeal_history::{Call, Outcome};
 
 pub use self::capabilities::{Capabilities, Copies, Feature, NodeRole};
 pub use self::clients::{KeyValueClient, RoundRobin, Routing};
+pub use self::diagnostic::{Diagnostic, NodeAccess};
 pub use self::external::ExternalSystem;
 pub use self::maelstrom::MaelstromSystem;
 pub use self::sdk::{Assertion, AssertionFailure, Assertions};
@@ -149,6 +151,11 @@ pub trait System: Send + Sync {
     /// If the action fails.
     fn action(&self, name: &str, _node: NodeId) -> anyhow::Result<String> {
         anyhow::bail!("{} has no action {name}", self.name())
+    }
+
+    /// Asks a node about its state, within a time limit. The node may be down.
+    fn diagnostics(&self, _access: &NodeAccess) -> Vec<Diagnostic> {
+        Vec::new()
     }
 
     /// Returns a command that prints the end of a node's write-ahead log, even while the node runs.

@@ -100,6 +100,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
         }
     };
     explorer.details = html! {
+        (pane("diagnostics", "Diagnostics", &crate::diagnostics::section(dir, filter)))
         (pane("faults", "Faults", &faults))
         (pane("metrics", "Metrics", &run::metrics(&result)))
         @if let Some(coverage) = coverage {

@@ -6,6 +6,7 @@
 mod availability;
 mod coverage;
 mod diagnosis;
+mod diagnostics;
 mod events;
 pub mod fault_log;
 mod fault_table;

@@ -71,6 +71,9 @@ pub struct ShowArgs {
     /// Print JSON: one line, or one for each operation
     #[arg(long)]
     json: bool,
+    /// Also print what the nodes of a failing run said about their state
+    #[arg(short, long, conflicts_with_all = ["json", "failing", "filter", "around"])]
+    verbose: bool,
     #[command(flatten)]
     history: HistoryArgs,
 }
@@ -116,7 +119,11 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     let state = match state {
         RunState::Judged(result) if args.json => return print_json(&result.json(), 0),
         RunState::Judged(result) => {
-            let text = format!("{}\n{}{}", head(&run, &plan, &events), errors(&run), text::result(&result));
+            let mut text =
+                format!("{}\n{}{}", head(&run, &plan, &events), errors(&run), text::result(&result));
+            if args.verbose {
+                text += &ordeal_report::diagnostics::text(&run, &std::convert::identity);
+            }
             return print(&text, 0);
         }
         RunState::Running => "running, no verdict yet",

@@ -22,14 +22,16 @@ use ordeal_client::wire::{
 use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError, Prefer, Written};
 use ordeal_history::{Answer, Call, Claim, Outcome, Value, Version};
 use ordeal_system::{
-    Administrator, Capabilities, ClientSetup, ClusterAdmin, Contact, Copies, Feature, Flood, GroupView,
-    KeyValueClient, Moving, NodeView, Place, Routing, System, SystemClient, Unmoved,
+    Administrator, Capabilities, ClientSetup, ClusterAdmin, Contact, Copies, Diagnostic, Feature, Flood,
+    GroupView, KeyValueClient, Moving, NodeAccess, NodeView, Place, Routing, System, SystemClient, Unmoved,
 };
 
 use self::certificates::Certificates;
 
 /// Frames shown from the end of a log: the last half second of a busy one.
 const FRAMES_SHOWN: &str = "200";
+/// A node answers from memory, so only one that hangs takes this long.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The options for starting the built-in store's nodes and connecting to them.
 #[derive(Debug, Clone)]
@@ -102,6 +104,18 @@ impl System for OrdealSystem {
         let mut command = Command::new(&self.options.exe);
         command.args(["node", "inspect", "wal"]).arg(data).args(["--last", FRAMES_SHOWN]);
         Some(command)
+    }
+
+    fn diagnostics(&self, access: &NodeAccess) -> Vec<Diagnostic> {
+        let Some(address) = access.address else { return Vec::new() };
+        let status = || {
+            let status = ordeal_client::status(&address.to_string(), STATUS_TIMEOUT)?;
+            anyhow::Ok(serde_json::to_string_pretty(&status)?)
+        };
+        vec![match status() {
+            Ok(text) => Diagnostic::new(access.node, "status", &text, None),
+            Err(error) => Diagnostic::new(access.node, "status", "", Some(&error.to_string())),
+        }]
     }
 
     fn is_corruption_line(&self, line: &str) -> bool {

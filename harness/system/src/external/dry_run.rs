@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use ordeal_base::node_id::NodeId;
 use ordeal_lab::machine::Entry;
 
+use super::template::MissingProgram;
 use super::{ExternalSystem, PROBE_TIMEOUT, admin, expansion, hosts_of};
 use crate::Place;
 
@@ -79,6 +80,10 @@ impl ExternalSystem {
             [("[leader]", &file.leader), ("[applied]", &file.applied), ("[snapshots]", &file.snapshots)];
         for (table, probe) in probes {
             note(table, probe.as_ref().and_then(|probe| probe.dry_run(&scope).err()));
+        }
+        for steps in file.diagnostics.values() {
+            // A run does not need their programs. It records that one is missing, and `system check` reports that.
+            note("[diagnostics]", steps.dry_run(&scope).err().filter(|error| !error.is::<MissingProgram>()));
         }
         if is_of_first_role {
             file.actions.values().for_each(|steps| note("[actions]", steps.dry_run(&scope).err()));

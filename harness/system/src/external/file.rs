@@ -11,12 +11,12 @@ use regex_lite::Regex;
 use serde::Deserialize;
 use toml::Value;
 
-use super::commands;
 use super::engine::literal;
 use super::inline_files::InlineFile;
 use super::probe_spec::{AdminSpec, Probe, Steps};
 use super::roles::RoleTable;
 use super::states::StateSpec;
+use super::{commands, diagnostics};
 use crate::faults::allowed::AllowedFaults;
 use crate::{FatalSignal, Feature};
 
@@ -130,6 +130,8 @@ pub(super) struct SystemFile {
     pub(super) admin: AdminSpec,
     #[serde(default)]
     pub(super) actions: BTreeMap<String, Steps>,
+    #[serde(default)]
+    pub(super) diagnostics: BTreeMap<String, Steps>,
     #[serde(default)]
     pub(super) states: BTreeMap<String, StateSpec>,
     #[serde(default)]
@@ -475,23 +477,30 @@ impl SystemFile {
         self.leader.iter().try_for_each(|probe| probe.validate_as_request(self)).context("[leader]")?;
         self.applied.iter().try_for_each(|probe| probe.validate_as_gauge(self)).context("[applied]")?;
         self.snapshots.iter().try_for_each(|probe| probe.validate_as_gauge(self)).context("[snapshots]")?;
-        Ok(())
+        let limit = diagnostics::ENTRIES_MAX;
+        ensure!(self.diagnostics.len() <= limit, "[diagnostics] has more than {limit} entries");
+        self.validate_named_steps("diagnostics", &self.diagnostics)
     }
 
     /// Checks the keys that concern the first role.
     pub(super) fn validate_requests(&self) -> anyhow::Result<()> {
         self.admin.validate(self).context("[admin]")?;
-        for (name, steps) in &self.actions {
-            ensure!(
-                is_plain_name(name),
-                "[actions]: a name has letters, digits, `-` and `_`, unlike {name:?}"
-            );
-            steps.validate(self).with_context(|| format!("[actions.{name}]"))?;
-        }
+        self.validate_named_steps("actions", &self.actions)?;
         ensure!(
             !self.one_leader_per_term || self.leader.as_ref().is_some_and(|probe| probe.term.is_some()),
             "`one_leader_per_term` needs a [leader] probe with `term`"
         );
+        Ok(())
+    }
+
+    fn validate_named_steps(&self, table: &str, entries: &BTreeMap<String, Steps>) -> anyhow::Result<()> {
+        for (name, steps) in entries {
+            ensure!(
+                is_plain_name(name),
+                "[{table}]: a name has letters, digits, `-` and `_`, unlike {name:?}"
+            );
+            steps.validate(self).with_context(|| format!("[{table}.{name}]"))?;
+        }
         Ok(())
     }
 

@@ -204,6 +204,16 @@ impl ExternalSystem {
         Ok(NodeProcess { command: command_of(words)?, machine: Some(machine), non_root: false })
     }
 
+    /// Gives a command the machine, the directory and the environment of a node that runs no image.
+    pub fn beside_main(&self, place: &Place, mut command: Command) -> anyhow::Result<NodeProcess> {
+        let main = self.node_processes(place, false)?.swap_remove(0);
+        command.envs(main.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        if let Some(dir) = main.command.get_current_dir() {
+            command.current_dir(dir);
+        }
+        Ok(NodeProcess { command, ..main })
+    }
+
     /// Returns the health check of a node's image as a probe.
     pub(super) fn health_check(&self, node: NodeId) -> Option<Probe> {
         let image = self.version_of(node).image_of(node)?;

@@ -2,14 +2,15 @@
 //!
 //! `file` is the schema, into which `compose` translates a compose file. `roles` gives each node its keys, `template`
 //! renders them, and `launch` and `volumes` turn them into processes and mounts. `probe` sends one request to a node,
-//! from which `status` and `admin` are built, `client` performs operations, and `commands` finds those of the user. Every node has its own IP address, so
-//! these systems need the kernel network backend.
+//! from which `status`, `admin` and `diagnostics` are built, `client` performs operations, and `commands` finds those of
+//! the user. Every node has its own IP address, so these systems need the kernel network backend.
 
 mod admin;
 pub mod child;
 mod client;
 pub mod commands;
 mod compose;
+mod diagnostics;
 mod dry_run;
 mod engine;
 mod expansion;
@@ -72,8 +73,8 @@ use self::template::{Hosts, MissingProgram, Scope};
 pub use self::upgrade::UPGRADE_FILE_NAME;
 use self::upgrade::Upgrade;
 use super::{
-    Capabilities, ClientSetup, ClusterAdmin, Feature, Gauge, NodeRole, NodeView, Place, RoundRobin, Routing,
-    System, SystemClient,
+    Capabilities, ClientSetup, ClusterAdmin, Diagnostic, Feature, Gauge, NodeAccess, NodeRole, NodeView,
+    Place, RoundRobin, Routing, System, SystemClient,
 };
 use crate::faults::FaultKind;
 use crate::op::Client;
@@ -688,6 +689,10 @@ impl System for ExternalSystem {
 
     fn action(&self, name: &str, node: NodeId) -> anyhow::Result<String> {
         self.run_action(name, node)
+    }
+
+    fn diagnostics(&self, access: &NodeAccess) -> Vec<Diagnostic> {
+        self.run_diagnostics(access)
     }
 
     fn assumes_bounded_drift(&self) -> bool {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::SocketAddr;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -61,10 +62,22 @@ impl ExternalSystem {
         scope: &Scope<'_>,
         timeout: Duration,
     ) -> anyhow::Result<Reply> {
+        self.run_probe_through(&Ok, probe, node, scope, timeout)
+    }
+
+    /// Like [`Self::run_probe`]. `wrap` gives the probe's `command` other surroundings than those of the harness.
+    pub(super) fn run_probe_through(
+        &self,
+        wrap: &dyn Fn(Command) -> anyhow::Result<Command>,
+        probe: &Probe,
+        node: NodeId,
+        scope: &Scope<'_>,
+        timeout: Duration,
+    ) -> anyhow::Result<Reply> {
         let timeout = probe.timeout.map_or(timeout, |own| own.0);
         let expect = probe.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         let body = probe.body.as_ref().map(|body| scope.render(body)).transpose()?;
-        let on_host = probe.command.as_ref().map(|argv| scope.command(argv, &BTreeMap::new()));
+        let on_host = probe.command.as_ref().map(|argv| wrap(scope.command(argv, &BTreeMap::new())?));
         let command = on_host.or_else(|| {
             probe.exec.as_ref().map(|argv| Ok(self.exec_process(node, &scope.words(argv)?)?.wrapped()))
         });
@@ -122,6 +135,12 @@ impl Reply {
         });
         ensure!(matches, "the reply {} does not match {:?}", excerpt(&self.text), expect.as_str());
         Ok(())
+    }
+
+    /// Returns why [`Reply::check`] fails, without quoting the reply.
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.check().err()?;
+        Some(self.failure.as_deref().unwrap_or("the reply does not match `expect`"))
     }
 
     /// Checks the status alone, unless that is all that the probe looks at.

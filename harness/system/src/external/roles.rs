@@ -19,7 +19,7 @@ use super::ExternalSystem;
 use super::file::{Program, Scalar, SystemFile, Timeout};
 use super::inline_files::InlineFile;
 use super::names::{is_alias, is_hostname};
-use super::probe_spec::Probe;
+use super::probe_spec::{Probe, Steps};
 use super::publish::Published;
 use super::template::{Hosts, Scope};
 use super::volumes::Volume;
@@ -58,6 +58,7 @@ macro_rules! role_table {
 
 role_table! {
     inline_files: BTreeMap<String, InlineFile>, publish: Vec<Published>, after_start: Vec<Probe>,
+    diagnostics: BTreeMap<String, Steps>,
     ports: BTreeMap<String, NonZeroU16>, files: BTreeMap<String, String>, init: Vec<Program>, process: Vec<Program>,
     lock_files: Vec<String>, log_files: Vec<String>, non_root: bool, start_in_order: bool, aliases: Vec<String>,
     volumes: Vec<String>, tmpfs: Vec<String>, sysctls: BTreeMap<String, Scalar>, retries_start: bool, may_exit: bool;

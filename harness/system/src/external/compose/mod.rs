@@ -37,7 +37,8 @@ use super::secrets::DECLARED;
 
 const EXTENSION: &str = "x-ordeal";
 /// The keys that would be wrong for services of different kinds.
-const ROLE_KEYS: [&str; 6] = ["ports", "after_start", "ready", "leader", "applied", "snapshots"];
+const ROLE_KEYS: [&str; 7] =
+    ["ports", "after_start", "ready", "leader", "applied", "snapshots", "diagnostics"];
 const START_TIMEOUT_BOUNDS: (u64, u64) = (60, 3_600);
 /// A cluster has far fewer nodes, but a service may have no replicas.
 const SERVICES_MAX: usize = 100;
