@@ -51,14 +51,16 @@ jobs:
         env:
           SHARD: ${{ matrix.shard }}/${{ strategy.job-total }}
         run: exec ./ordeal nightly --budget 5h --max-disk 2GiB --shard "$SHARD"
+      # An artifact drops hidden files, empty directories and modes, which disk images need. An archive keeps them.
+      # If the job was killed, work/ has runs whose secrets were not masked yet.
+      - name: Pack the results
+        if: always()
+        run: tar -cSf results.tar --anchored --exclude=ordeal-nightly/work ordeal-nightly
       - uses: actions/upload-artifact@v4
         if: always()
         with:
           name: shard-${{ matrix.shard }}
-          # If the job was killed, work/ has runs whose secrets were not masked yet.
-          path: |
-            ordeal-nightly
-            !ordeal-nightly/work
+          path: results.tar
           retention-days: 1
           overwrite: true
 
@@ -73,16 +75,21 @@ jobs:
       - name: Merge
         run: |
           chmod +x downloads/ordeal/ordeal
-          downloads/ordeal/ordeal nightly merge downloads/shard-* --max-disk 1GiB --junit ordeal-nightly/junit.xml
+          for shard in downloads/shard-*; do tar -xpf "$shard/results.tar" -C "$shard"; done
+          downloads/ordeal/ordeal nightly merge downloads/shard-*/ordeal-nightly --max-disk 1GiB \
+            --junit ordeal-nightly/junit.xml
       - name: Publish the summary
         id: summary
         if: ${{ !cancelled() }}
         run: cat ordeal-nightly/summary.md >> "$GITHUB_STEP_SUMMARY"
+      - name: Pack the results
+        if: ${{ !cancelled() && steps.summary.outcome == 'success' }}
+        run: tar -cSf results.tar --anchored --exclude=ordeal-nightly/work ordeal-nightly
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() && steps.summary.outcome == 'success' }}
         with:
           name: ordeal-nightly
-          path: ordeal-nightly
+          path: results.tar
           overwrite: true
       - uses: actions/cache/save@v4
         if: ${{ !cancelled() && steps.summary.outcome == 'success' }}

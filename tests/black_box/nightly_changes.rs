@@ -252,6 +252,25 @@ fn the_slurm_scripts_fit_their_time_limit_and_remove_merged_shards() {
 }
 
 #[test]
+fn the_github_workflow_packs_whole_disk_images_and_no_unfinished_runs() {
+    let workflow = include_str!("../../examples/nightly/github-actions.yml");
+    let line = |start: &str| workflow[workflow.find(start).expect(start)..].lines().next().unwrap();
+    let script = format!(
+        "mkdir -p ordeal-nightly/work/run ordeal-nightly/failures/a/work/empty downloads/shard-1
+         touch ordeal-nightly/failures/a/.hidden
+         {}
+         mv results.tar downloads/shard-1
+         {}
+         cd downloads/shard-1/ordeal-nightly
+         test -d failures/a/work/empty; test -f failures/a/.hidden; test ! -e work",
+        line("tar -c"),
+        line("for shard in")
+    );
+    let dir = tempfile::tempdir().unwrap();
+    execute(Command::new("sh").args(["-ec", &script]).current_dir(&dir)).exits(0);
+}
+
+#[test]
 fn a_wrong_command_line_ends_a_bisection() {
     for flags in
         ["--confidence 100", "--confidence=x", "--confidence 95 --times 0", "--colour --confidence 95"]
