@@ -13,6 +13,7 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_lab::directory::DISPLACED;
 use ordeal_lab::disk::call::{CallKind, FileCall, Side};
+use ordeal_lab::disk::image::Image;
 use ordeal_lab::disk::self_test::{Answer, probe};
 use ordeal_lab::disk::{Disk, DiskFault, Lost, is_being_killed};
 
@@ -109,6 +110,14 @@ impl NodeDisks {
     pub fn close(&self) -> anyhow::Result<()> {
         concurrently(self.disks.all(), |(node, disk)| disk.close().with_context(|| node.to_string()))
             .map(drop)
+    }
+
+    /// Returns the current contents of a node's disk, which stays mounted.
+    pub fn image(&self, node: NodeId) -> Option<Image> {
+        let disk = self.find(node)?;
+        // Without it, the image only lacks the latest writes to mappings.
+        let _ = disk.write_back();
+        Some(Image::of(&disk))
     }
 
     pub(crate) fn new(env: Arc<Environment>) -> NodeDisks {

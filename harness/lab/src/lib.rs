@@ -182,6 +182,9 @@ pub trait Lab: Send + Sync {
         Ok(())
     }
 
+    /// Stops recording packets, and completes the files.
+    fn stop_recording(&self) {}
+
     /// Returns how many messages of a kind have crossed a link, if packets are recorded.
     fn passed(&self, _link: Link, _message: &str) -> u64 {
         0

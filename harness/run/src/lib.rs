@@ -7,7 +7,8 @@
 //! data is durable. `durability` checks that power losses reach that data, and `end_state` that nothing is still wrong.
 //! `assertions` collects their own checks, and `commands`
 //! stands in for clients. `observation` stores what they did, `states` counts their rare states, and `record` stores the
-//! schedule. `confined` keeps the crash test of a cluster from changing other files.
+//! schedule. `confined` keeps the crash test of a cluster from changing other files, and `keep_up` leaves a failed cluster
+//! running.
 
 #![expect(missing_docs, reason = "private to the workspace")]
 
@@ -23,6 +24,7 @@ mod end_state;
 pub mod episodes;
 mod fault_table;
 pub mod jobs;
+pub mod keep_up;
 mod memory;
 pub mod monitor;
 pub mod nemesis;
@@ -35,6 +37,7 @@ pub mod spec;
 mod states;
 mod transport;
 
+use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -50,7 +53,7 @@ use ordeal_plan::entry::kinds_of;
 use ordeal_plan::{
     FaultKind, FaultSelection, KindSet, Options, PlannedEpisode, Settings, Variation, has_episodes,
 };
-use ordeal_results::artifacts::{Coverage, RunResult, SpeedRecord};
+use ordeal_results::artifacts::{Coverage, SpeedRecord};
 use ordeal_results::verdict::RunFacts;
 use ordeal_results::verdict::weak::Expected;
 use ordeal_system::sdk::Collector;
@@ -61,6 +64,7 @@ use ordeal_workload::registry::Entry;
 use self::after_failure::AfterFailure;
 pub use self::capabilities::capabilities;
 use self::confined::confine;
+use self::keep_up::{Finished, KeepUp};
 use self::monitor::Monitor;
 use self::session::Session;
 use self::transport::Transport;
@@ -95,7 +99,12 @@ struct Run<'a> {
     outside: Option<Outside>,
 }
 
-pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<RunResult> {
+pub(crate) fn execute_here(
+    spec: &TestSpec,
+    choice: Choice,
+    screen: &Screen,
+    cluster_dir: Option<&Path>,
+) -> anyhow::Result<Finished> {
     let TestSpec { settings, options, environment, .. } = spec;
     let Checks { budget, require_ops, require, .. } = &spec.checks;
     let outside = (options.confined == Some(true)).then(Outside::default);
@@ -110,6 +119,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     let mut session =
         Session::create(&environment.store, spec.plan(), &workloads, system, screen, &interrupt, &stop)?;
     session.has_stalls = options.has_stalls();
+    session.keep_up = cluster_dir.map(|dir| KeepUp::begin(&session.dir, dir, budget)).transpose()?;
     session.dir.write_requirements(require)?;
     let (seed, path) = (settings.seed, session.dir.path().display());
     let run = format!("seed {seed} (--seed {seed} repeats the plan), run {path}");
@@ -184,9 +194,13 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         run.session.checks().hold(Check::Faults, format!("{faults} verified"));
     }
     let coverage = Some((run.coverage.locked().clone(), expected));
-    let result = confine(outside, dir, || run.session.conclude(facts, coverage, budget))?;
+    let conclude = || confine(outside, dir, || run.session.conclude(facts, coverage, budget));
+    let finished = match &run.session.keep_up {
+        Some(keep_up) => keep_up.finish(&run.session, conclude)?,
+        None => Finished { result: conclude()?, kept: None },
+    };
     screen.clear();
-    Ok(result)
+    Ok(finished)
 }
 
 /// Lists the kinds of a run. Of those that another includes, episodes list only the ones that were named or left out.

@@ -35,6 +35,8 @@ use ordeal_results::verdict::{RunFacts, conclude, histories, speed};
 use ordeal_system::{Diagnostic, System};
 use ordeal_workload::registry::Entry;
 
+use crate::keep_up::KeepUp;
+
 /// A signal to the whole process tree may stop the nodes this long before the harness sees it.
 const SIGNAL_DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -53,6 +55,8 @@ pub struct Session<'a> {
     pub stop: &'a Latch,
     /// Whether its cluster is prepared for function stalls.
     pub(super) has_stalls: bool,
+    /// Present if a cluster that fails is to stay up.
+    pub(super) keep_up: Option<KeepUp>,
     problems: Mutex<Vec<Problem>>,
     checks: Mutex<Checks>,
     reported_crashes: Mutex<Vec<Crash>>,
@@ -96,6 +100,7 @@ impl<'a> Session<'a> {
             recorder: Arc::new(recorder),
             events: EventLog::create(&dir.events())?,
             has_stalls: false,
+            keep_up: None,
             problems: Mutex::default(),
             checks: Mutex::new(checks),
             reported_crashes: Mutex::default(),
@@ -111,7 +116,8 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Starts the plan's cluster on a network, runs `drive`, and stops the cluster whatever `drive` returns.
+    /// Starts the plan's cluster on a network, runs `drive`, and stops the cluster whatever `drive` returns. Only
+    /// one that is [kept up](crate::keep_up) is not stopped.
     pub fn with_cluster(
         &self,
         (nodes, disks, speed): (Vec<NodeId>, Disks, Speed),
@@ -140,11 +146,18 @@ impl<'a> Session<'a> {
                 self.screen.waits.during("the diagnostics", || cluster.diagnostics());
         }
         self.report_crashes(&cluster);
+        let nodes = counted(cluster.nodes().len(), "node");
+        if let Some(keep_up) = &self.keep_up
+            && keep_up.is_due(self)
+        {
+            self.checks().hold(Check::Crashes, format!("{nodes} watched from start to end, and left up"));
+            keep_up.keep(cluster);
+            return Ok(());
+        }
         let _wait = self.screen.waits.begin("the nodes to stop");
         cluster.stop();
         // A node may also panic while it shuts down.
         self.report_crashes(&cluster);
-        let nodes = counted(cluster.nodes().len(), "node");
         self.checks().hold(Check::Crashes, format!("{nodes} watched from start to stop"));
         cluster.disks().close()
     }
@@ -340,6 +353,11 @@ impl<'a> Session<'a> {
 
     pub(crate) fn has_problem(&self, cause: Cause) -> bool {
         self.problems.locked().iter().any(|problem| problem.cause == cause)
+    }
+
+    /// Returns whether the run is known to fail. A cluster is kept up only for a bug.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_problems() || self.keep_up.as_ref().is_some_and(KeepUp::has_cluster)
     }
 
     pub(crate) fn has_problems(&self) -> bool {

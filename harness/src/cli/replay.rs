@@ -14,7 +14,10 @@ use serde::Serialize;
 
 use super::output::{print, print_json};
 use super::replay_confidence::{ABORT, Conclusion, Trial, UNTESTABLE, parse_percent};
+use super::run::check_can_keep_up;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error};
+use crate::local_cluster;
+use crate::local_cluster::kept::{self, KeepUpArgs};
 use crate::run::child::most_severe;
 use crate::run::pool::Pool;
 use crate::run::replay::{Replay, has};
@@ -29,6 +32,8 @@ const TIMES_DEFAULT: u32 = 10;
         run its schedule ten times and report how often the result reproduces\n  \
     ordeal replay 2026-11-22T07-00-12-seed42 --times 50 --json\n      \
         run it 50 times and print the rate as one line of JSON\n  \
+    ordeal replay latest --keep-up\n      \
+        replay until it fails, and leave that cluster up for `ordeal cluster exec`\n  \
     ordeal replay latest --confidence 99\n      \
         replay until it fails, or until the failure is gone with 99% confidence\n\n\
     A replay counts if it has the same exit code among its findings and, for a violation or a crash, the same kind: \
@@ -45,10 +50,10 @@ pub struct ReplayArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     times: Option<u32>,
     /// Stop at the first reproduction, or when the failure is gone with this confidence, given its stored rate
-    #[arg(long, value_name = "PERCENT", value_parser = parse_percent, conflicts_with = "speed")]
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent, conflicts_with_all = ["speed", "keep_up"])]
     confidence: Option<f64>,
     /// Replays to run at once [default: one for each idle core, up to 8]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), conflicts_with = "keep_up")]
     jobs: Option<u16>,
     /// Replay at this speed. If the run was given a speed, its times are converted [default: that of the run]
     #[arg(long, value_name = "K")]
@@ -56,6 +61,8 @@ pub struct ReplayArgs {
     /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     net: NetChoice,
+    #[command(flatten)]
+    keep_up: KeepUpArgs,
     /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
@@ -110,8 +117,15 @@ fn replay(args: &ReplayArgs) -> CommandResult {
         say(&format!("stalls are aimed at {}", printable(pattern)));
     }
     let latest = store.latest();
-    let mut pool =
-        Pool::new(&original, args.net, args.store.store.clone(), args.jobs).map_err(set_up_error)?;
+    let cluster_dir = args.keep_up.dir();
+    let mut jobs = args.jobs;
+    if let Some(dir) = &cluster_dir {
+        check_can_keep_up(&original.schedule.options, args.net)?;
+        kept::check_unused(dir).map_err(set_up_error)?;
+        jobs = Some(1);
+    }
+    let mut pool = Pool::new(&original, args.net, args.store.store.clone(), jobs).map_err(set_up_error)?;
+    pool.keep_up.clone_from(&cluster_dir);
     let (mut measured, mut results, mut fatal_error) = (Reproduction::default(), Vec::new(), None);
     let earlier = run.read_reproduction(&run.schedule()).unwrap_or_default();
     let mut trial =
@@ -138,6 +152,14 @@ fn replay(args: &ReplayArgs) -> CommandResult {
         }
         trial.iter_mut().for_each(|trial| trial.note(&result.summary, is_same, is_counted));
         results.push(result);
+        if let Some(dir) = cluster_dir.as_deref().filter(|dir| kept::failed_run(dir).is_some()) {
+            // A run that passed has no failure to reproduce, so any will do.
+            if is_same || original.code == 0 {
+                kept::announce(dir);
+                break;
+            }
+            local_cluster::down(dir).map_err(set_up_error)?;
+        }
         if is_finished || pool.is_interrupted() || trial.as_ref().is_some_and(Trial::is_over) {
             break;
         }
@@ -146,9 +168,10 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     drop(pool);
     // Keep `latest` pointing at the original run, which the user may shrink or show next.
     let linked = latest.iter().try_for_each(|run| store.point_latest(run));
-    // The stored rate is that of the schedule as it is written, on a build that has the failure.
-    let stored =
-        if original.other_speed.is_some() || trial.is_some() { Reproduction::default() } else { measured };
+    // The stored rate is that of the schedule as it is written, on a build that has the failure. Replays that end at
+    // their first failure would overstate it.
+    let is_biased = original.other_speed.is_some() || trial.is_some() || cluster_dir.is_some();
+    let stored = if is_biased { Reproduction::default() } else { measured };
     if let Err(error) = linked.and_then(|()| run.add_reproduction(&run.schedule(), stored)) {
         say(&format!("warning: {error}"));
     }

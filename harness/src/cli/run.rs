@@ -1,33 +1,39 @@
 //! `ordeal run`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use clap::{Args, Command, Id};
 use ordeal_base::rng::fresh_seed;
 use ordeal_cluster::observe::memory::Memories;
 use ordeal_history::Budget;
 use ordeal_lab::NetChoice;
+use ordeal_output::progress::{Screen, explain, say};
+use ordeal_plan::maelstrom::Parameters;
 use ordeal_plan::node_names::NodeNames;
-use ordeal_plan::{FaultSelection, KindSet, Schedule};
+use ordeal_plan::{FaultSelection, KindSet, Options, Schedule};
 use ordeal_report::text;
+use ordeal_results::artifacts::RunResult;
 use ordeal_results::artifacts::require::Requirement;
+use ordeal_run::keep_up::Finished;
 use ordeal_run::spec;
 use ordeal_run::spec::{Checks, Environment, Request, ScheduleFile, TestSpec};
 
 use super::output::{print, print_json};
 use super::scenarios::{self, ScenarioOptions};
 use super::settings::Flags;
-use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time};
-use crate::run::replay::delegate;
+use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
+use crate::local_cluster::kept::{self, ClusterDirectory, KeepUpArgs};
+use crate::run::replay::{Entry, delegate, enter};
 use crate::run::{Ended, adapter, execute_spec};
 
 /// The settings that a scenario takes from the command line. It defines all others itself.
 const SCENARIO_SETTINGS: [&str; 3] = ["seed", "node_bin", "node_args"];
 /// The flags besides the settings that do not apply to a scenario.
-const SCENARIO_CONFLICTS: [&str; 7] =
-    ["faults", "schedule", "net", "require_ops", "require", "stop_at_violation", "pcap"];
+const SCENARIO_CONFLICTS: [&str; 8] =
+    ["faults", "schedule", "net", "require_ops", "require", "stop_at_violation", "pcap", "keep_up"];
 
 /// Flags of `ordeal run`.
 #[derive(Debug, Args)]
@@ -90,6 +96,8 @@ pub struct RunArgs {
     #[arg(long)]
     pcap: bool,
     #[command(flatten)]
+    keep_up: KeepUpArgs,
+    #[command(flatten)]
     output: Output,
 }
 
@@ -108,6 +116,11 @@ pub(super) struct Output {
 }
 
 pub(super) fn execute(args: &RunArgs) -> CommandResult {
+    if let Some(dir) = args.keep_up.dir()
+        && !args.output.dry_run
+    {
+        return execute_and_keep_up(args, &dir);
+    }
     if args.scenario.is_empty() {
         return execute_request(args.request()?, &args.output, |summary| summary);
     }
@@ -134,11 +147,7 @@ pub(super) fn execute_request(
         return Ok(ExitCode::from(code));
     }
     let spec = resolve(request)?;
-    if let Some(path) = &spec.options.memory {
-        let checked =
-            if output.dry_run { Memories::read(path).map(drop) } else { Memories::update(path, |_| {}) };
-        checked.map_err(input_error)?;
-    }
+    check_memory(&spec, output)?;
     if output.dry_run {
         let plan = spec.plan();
         if output.json {
@@ -148,17 +157,80 @@ pub(super) fn execute_request(
         let schedule = Schedule { options: spec.stored_options(), entries: plan.entries.clone() };
         return print(&names.annotate(&format!("{schedule}{}\n", plan.remark())), 0);
     }
-    let mut ended = execute_spec(&spec).map_err(set_up_error)?;
-    if let Ended::Here(result) = &mut ended {
-        super::real_time::replay_failure(result, spec.options.speed(), spec.environment.net);
-        crate::run::child::write_own_cpu_time();
-    }
-    match ended {
+    match execute_spec(&spec).map_err(set_up_error)? {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),
-        Ended::Here(result) if output.json => print_json(&result.json(), result.summary.exit),
-        Ended::Here(result) if output.verbose => print(&reword(text::result(&result)), result.summary.exit),
-        Ended::Here(result) => print(&reword(text::brief(&result)), result.summary.exit),
+        Ended::Here(mut result) => finish(&spec, &mut result, output, reword),
     }
+}
+
+/// Executes a test in a detached process, which goes on to operate the cluster if that has failed.
+fn execute_and_keep_up(args: &RunArgs, dir: &Path) -> CommandResult {
+    let request = args.request()?;
+    check_can_keep_up(&request.options(), args.net)?;
+    let Some(dir) = ClusterDirectory::enter(dir).map_err(set_up_error)? else {
+        return kept::start(dir).map(ExitCode::from).map_err(set_up_error);
+    };
+    let spec = resolve(request)?;
+    check_memory(&spec, &args.output)?;
+    spec.adapter.fetch().map_err(set_up_error)?;
+    let choice = match enter(NetChoice::Kernel).context("--keep-up").map_err(set_up_error)? {
+        Entry::Elsewhere(code) => return Ok(ExitCode::from(code)),
+        Entry::Here(choice) => choice,
+    };
+    let Finished { mut result, kept } =
+        spec.run_and_keep_up(choice, &Screen::new(), dir.path()).map_err(set_up_error)?;
+    let code = finish(&spec, &mut result, &args.output, |summary| summary)?;
+    match kept {
+        Some(kept) => {
+            // The run has its verdict, whatever becomes of the cluster.
+            if let Err(error) = dir.serve(kept, &result) {
+                say(&format!("error: {}", explain(&error.context("keep the cluster up"))));
+            }
+        }
+        None if result.summary.exit == 0 => {}
+        None => say("note: no cluster is left up, because no bug was known when its nodes were to stop"),
+    }
+    Ok(code)
+}
+
+/// Refuses `--keep-up` for a test whose nodes a local cluster could not operate.
+pub(super) fn check_can_keep_up(options: &Options, net: NetChoice) -> Result<(), Failure> {
+    let obstacle = if net == NetChoice::Proxy {
+        "--net proxy"
+    } else if Parameters::of(options).is_some() {
+        "Maelstrom nodes"
+    } else if options.test_bin.is_some() {
+        "a test that is written in Rust"
+    } else if options.confined == Some(true) {
+        "a crash test"
+    } else {
+        return Ok(());
+    };
+    Err(usage_error(anyhow!("--keep-up does not work with {obstacle}\nhint: leave out --keep-up")))
+}
+
+/// Checks that the file of `--memory` can be read and, unless this is a dry run, written.
+fn check_memory(spec: &TestSpec, output: &Output) -> Result<(), Failure> {
+    let Some(path) = &spec.options.memory else { return Ok(()) };
+    let checked =
+        if output.dry_run { Memories::read(path).map(drop) } else { Memories::update(path, |_| {}) };
+    checked.map_err(input_error)
+}
+
+/// Confirms a failure of a run at a higher speed, and prints the result.
+fn finish(
+    spec: &TestSpec,
+    result: &mut RunResult,
+    output: &Output,
+    reword: impl Fn(String) -> String,
+) -> CommandResult {
+    super::real_time::replay_failure(result, spec.options.speed(), spec.environment.net);
+    crate::run::child::write_own_cpu_time();
+    if output.json {
+        return print_json(&result.json(), result.summary.exit);
+    }
+    let summary = if output.verbose { text::result(result) } else { text::brief(result) };
+    print(&reword(summary), result.summary.exit)
 }
 
 /// Chooses the seed and the adapter, and resolves a test.

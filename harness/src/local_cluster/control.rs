@@ -18,7 +18,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_lab::Impairment;
 use serde::{Deserialize, Serialize};
 
-use super::{dir_flag, pids, socket_path};
+use super::{dir_flag, kept, pids, socket_path};
 
 const LINE_BYTES_MAX: u64 = 1 << 20;
 /// Long enough for all nodes to stop and to start, one after another.
@@ -156,10 +156,11 @@ pub fn not_running(dir: &Path) -> anyhow::Error {
 /// # Errors
 /// If no cluster runs there, or it does not stop in time.
 pub fn down(dir: &Path) -> anyhow::Result<()> {
+    let is_temporary = kept::failed_run(dir).is_some();
     send(dir, &Request::Down)?;
     let deadline = Instant::now() + STOP_TIMEOUT;
     // The socket goes when the nodes have stopped, and the endpoints when their ports are free.
-    while dir.join(SOCKET).exists() || LocalCluster::find(dir)?.is_some() {
+    while dir.join(SOCKET).exists() || LocalCluster::find(dir)?.is_some() || (is_temporary && dir.exists()) {
         if Instant::now() >= deadline {
             bail!("the cluster in {} did not stop in time", dir.display());
         }

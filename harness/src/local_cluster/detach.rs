@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -40,6 +40,14 @@ pub(super) fn enter() -> anyhow::Result<bool> {
     Ok(is_detached)
 }
 
+/// Runs this command line again, as the detached process.
+pub(super) fn spawn(stdout: File, stderr: File) -> anyhow::Result<Child> {
+    let mut command = Command::new(std::env::current_exe().context("find this program's own file")?);
+    command.args(std::env::args_os().skip(1)).env(VARIABLE, "1");
+    command.stdin(Stdio::null()).stdout(stdout).stderr(stderr);
+    command.spawn().context("start the cluster")
+}
+
 /// Starts the detached process. If it fails, repeats its output and returns its exit code.
 pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
     // Fails if a cluster is running here, before its log is replaced.
@@ -47,10 +55,7 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
     let is_new = !dir.join(ClusterManifest::FILE).exists();
     let path = dir.join(LOG);
     let log = File::create(&path).with_context(|| format!("create {}", path.display()))?;
-    let mut command = Command::new(std::env::current_exe().context("find this program's own file")?);
-    command.args(std::env::args_os().skip(1)).env(VARIABLE, "1");
-    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    let mut child = command.spawn().context("start the cluster")?;
+    let mut child = spawn(log.try_clone()?, log)?;
     let (started, mut impaired_since) = (Instant::now(), None);
     loop {
         let output = || std::fs::read_to_string(&path).unwrap_or_default();

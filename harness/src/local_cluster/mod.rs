@@ -7,6 +7,7 @@ mod detach;
 mod exec;
 mod forward;
 mod forwarded;
+pub(crate) mod kept;
 mod logs;
 mod manifest;
 mod membership;
@@ -40,6 +41,7 @@ use ordeal_output::progress::say;
 use ordeal_plan::Role;
 use ordeal_system::external::FILE_NAME;
 
+pub(crate) use self::control::down;
 use self::control::{Request, Response};
 pub use self::up::UpArgs;
 
@@ -269,11 +271,16 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
     let (cluster, request, json) = match args.command {
         ClusterCommand::Up(args) => return up::up(args),
         ClusterCommand::Down(cluster) => {
+            let run = kept::failed_run(&cluster.dir);
             control::down(&cluster.dir)?;
-            print("down; the data is kept\n")?;
+            match run {
+                Some(run) => print(&format!("down; the run has the data from the time of its end: {run}\n"))?,
+                None => print("down; the data is kept\n")?,
+            }
             return Ok(0);
         }
         ClusterCommand::Env(cluster) => {
+            kept::refuse(&cluster.dir)?;
             return print(&access::exports(&cluster.dir, &access::find(&cluster.dir)?)).map(|()| 0);
         }
         ClusterCommand::Logs(args) => return logs::logs(&args).map(|()| 0),

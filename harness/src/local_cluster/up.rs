@@ -24,6 +24,7 @@ use ordeal_output::progress::say;
 use ordeal_plan::node_names::NodeNames;
 use ordeal_system::external::FILE_NAME;
 use ordeal_system::{ExternalSystem, System};
+use signal_hook::iterator::Signals;
 
 use super::access::{self, HttpArgs};
 use super::control::{Control, Response};
@@ -32,7 +33,7 @@ use super::manifest::{ClusterManifest, NODES_MAX};
 use super::membership::{Membership, SharedCluster};
 use super::operator::{Message, Resize, Running};
 use super::schedule::ScheduleFile;
-use super::{TLS, WRITABLE, detach, dir_flag, exec, forward, ports, quarantine, unsaved};
+use super::{TLS, WRITABLE, detach, dir_flag, exec, forward, kept, ports, quarantine, unsaved};
 
 /// Includes the replay of a node's log.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -91,6 +92,7 @@ pub struct UpArgs {
 
 /// Runs the cluster until it is stopped.
 pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
+    kept::refuse(&args.dir)?;
     let external = external_system(&mut args)?;
     ensure!(
         !(args.tls && external.is_some()),
@@ -257,7 +259,7 @@ fn await_nodes(cluster: &Cluster, deadline: Instant, dir: &Path) {
 }
 
 /// Returns the requests of the control socket, and then the first reason to stop.
-fn receive_messages(
+pub(super) fn receive_messages(
     control: &Control,
     shutdown: mpsc::Sender<anyhow::Result<()>>,
     ended: mpsc::Receiver<anyhow::Result<()>>,
@@ -325,12 +327,17 @@ fn options(node_bin: Option<PathBuf>, manifest: &ClusterManifest) -> anyhow::Res
     Ok(OrdealOptions { exe, cluster, node_args: manifest.node_args.clone(), groups, replicas, shards })
 }
 
-/// Signals work even if the directory and its socket were deleted.
-fn stop_on_signals(shutdown: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result<()> {
+/// Catches the signals that stop a cluster.
+pub(super) fn stop_signals() -> std::io::Result<Signals> {
     use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
     // A SIGHUP handler would undo `nohup`.
     let hangup = (!has_signal("self", "SigIgn", Signal::SIGHUP)).then_some(SIGHUP);
-    let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup))?;
+    Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup))
+}
+
+/// Signals work even if the directory and its socket were deleted.
+pub(super) fn stop_on_signals(shutdown: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result<()> {
+    let mut signals = stop_signals()?;
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         if signals.forever().next().is_some() {
             // The cluster may already be stopping.

@@ -35,6 +35,8 @@ pub(crate) struct Pool<'a> {
     pub(crate) jobs: usize,
     /// If this is set, a replay ends with an error at that time or at an interrupt, without waiting for its verdict.
     pub(crate) abandon_at: Option<Instant>,
+    /// If this is set, a replay that fails leaves its cluster up in that directory.
+    pub(crate) keep_up: Option<PathBuf>,
     started: Vec<Job>,
     interrupted: Arc<AtomicBool>,
 }
@@ -59,7 +61,16 @@ impl<'a> Pool<'a> {
             signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
         }
         let jobs = jobs.map_or_else(|| idle_cores().clamp(1, JOBS_MAX), usize::from);
-        Ok(Pool { replay, net, store, jobs, abandon_at: None, started: Vec::new(), interrupted })
+        Ok(Pool {
+            replay,
+            net,
+            store,
+            jobs,
+            abandon_at: None,
+            keep_up: None,
+            started: Vec::new(),
+            interrupted,
+        })
     }
 
     pub(crate) fn is_interrupted(&self) -> bool {
@@ -115,6 +126,7 @@ impl<'a> Pool<'a> {
         secrets::write(&path, schedule.to_string())?;
         command.arg("--json").arg("--schedule").arg(path).args(self.replay.flags(schedule));
         command.args(self.net.to_possible_value().map(|net| format!("--net={}", net.get_name())));
+        command.args(self.keep_up.iter().map(|dir| format!("--keep-up={}", dir.display())));
         let process = Process::spawn(command, dir.path(), &self.store)?;
         // The process removes it from now on.
         let _ = dir.keep();

@@ -1,5 +1,6 @@
 //! Unprivileged namespaces: probing for them, entering them and starting processes in them.
 
+pub mod bind;
 pub mod command;
 pub mod enter;
 pub mod host;

@@ -26,6 +26,7 @@ mod merge;
 mod metrics;
 mod object_trace;
 pub mod occurrences;
+pub mod preview;
 pub mod requests;
 pub mod require;
 mod roles;

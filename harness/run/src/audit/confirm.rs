@@ -100,7 +100,7 @@ impl Run<'_> {
         }
         let is_settled = match self.after_failure {
             AfterFailure::Finish => self.session.has_problem(Cause::SetUp),
-            AfterFailure::Hurry | AfterFailure::Stop => self.session.has_problems(),
+            AfterFailure::Hurry | AfterFailure::Stop => self.session.has_failed(),
         };
         let result = match is_settled || self.session.interrupt.is_requested() {
             true => Ok(()),

@@ -15,7 +15,7 @@ mod maelstrom;
 mod resolve;
 mod schedule_file;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -38,6 +38,7 @@ pub use self::kinds::check_measurable;
 pub use self::maelstrom::MaelstromAdapter;
 pub use self::resolve::{Request, resolve};
 pub use self::schedule_file::ScheduleFile;
+use crate::keep_up::Finished;
 
 /// A resolved test.
 #[derive(Clone)]
@@ -131,7 +132,12 @@ impl TestSpec {
 
     /// Runs the test in this process.
     pub fn run(&self, choice: Choice, screen: &Screen) -> anyhow::Result<RunResult> {
-        crate::execute_here(self, choice, screen)
+        Ok(crate::execute_here(self, choice, screen, None)?.result)
+    }
+
+    /// Like [`TestSpec::run`], but leaves a cluster that has failed up, with its files in the empty directory `dir`.
+    pub fn run_and_keep_up(&self, choice: Choice, screen: &Screen, dir: &Path) -> anyhow::Result<Finished> {
+        crate::execute_here(self, choice, screen, Some(dir))
     }
 
     pub fn settings(&self) -> &Settings {

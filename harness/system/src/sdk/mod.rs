@@ -275,6 +275,12 @@ impl Collector {
         Assertions { all, incomplete, first_incomplete, ..state.counts.clone() }
     }
 
+    /// Returns whether an assertion has failed so far.
+    pub fn has_failure(&self) -> bool {
+        self.poll();
+        self.state.locked().by_id.values().any(|assertion| assertion.failure.is_some())
+    }
+
     pub fn setup(&self) -> SetupState {
         self.state.locked().setup
     }

@@ -474,6 +474,14 @@ impl Lab for KernelLab {
         Ok(())
     }
 
+    fn stop_recording(&self) {
+        let mut state = self.state.locked();
+        state.recorder = None;
+        if let Some(journal) = state.journal.take() {
+            journal.locked().flush();
+        }
+    }
+
     fn passed(&self, link: Link, message: &str) -> u64 {
         let journal = self.state.locked().journal.clone();
         journal.map_or(0, |journal| journal.locked().passed(link, message))
