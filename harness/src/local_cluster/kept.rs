@@ -124,7 +124,14 @@ impl ClusterDirectory {
 
         let now_ns = move || nanos(origin.elapsed());
         let cluster = cluster.read();
-        let running = Running { cluster: &cluster, dir, disks, now_ns: &now_ns, schedule: &schedule };
+        let running = Running {
+            cluster: &cluster,
+            dir,
+            disks,
+            has_endpoints: false,
+            now_ns: &now_ns,
+            schedule: &schedule,
+        };
         while let Some(Resize { reply, .. }) = running.serve(&messages)? {
             // The caller may have disconnected.
             let _sent = reply.send(Response::Refused("the cluster of a run keeps its nodes".to_owned()));
@@ -200,9 +207,14 @@ pub(crate) fn failed_run(dir: &Path) -> Option<String> {
 /// Fails for the cluster of a run, whose directory does not outlast it and whose ports are not forwarded.
 pub(super) fn refuse(dir: &Path) -> anyhow::Result<()> {
     let Some(run) = failed_run(dir) else { return Ok(()) };
+    ensure!(
+        LocalCluster::find(dir)?.is_some(),
+        "{} is left from the cluster of the run {run}, which was killed\nhint: remove the directory",
+        dir.display()
+    );
     let flag = dir_flag(dir);
     Err(anyhow!(
-        "{} holds the cluster of the run {run}, which has no endpoints and cannot start again\n\
+        "{} holds the cluster of the run {run}, which has no endpoints, keeps its nodes, and cannot start again\n\
          hint: use `ordeal cluster exec{flag}`; `ordeal cluster down{flag}` stops it and removes the directory",
         dir.display()
     ))

@@ -42,6 +42,8 @@ pub(super) struct Running<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) dir: &'a Path,
     pub(super) disks: Disks,
+    /// Whether ports of the host lead to its nodes.
+    pub(super) has_endpoints: bool,
     pub(super) now_ns: &'a (dyn Fn() -> u64 + Sync),
     pub(super) schedule: &'a ScheduleFile,
 }
@@ -231,7 +233,21 @@ impl Operator<'_> {
                 published: BTreeMap::from_iter(ports.map(|it| (it.port, it.address.clone()))),
             }
         };
-        cluster.network().addresses().into_iter().map(line).collect()
+        self.addresses().into_iter().map(line).collect()
+    }
+
+    /// Returns where the caller reaches each node: at its endpoint, or else from a command that `exec` runs.
+    fn addresses(&self) -> BTreeMap<NodeId, String> {
+        let network = self.running.cluster.network();
+        let mut addresses = network.addresses();
+        if !self.running.has_endpoints {
+            for (node, address) in &mut addresses {
+                if let Some(inner) = network.address(*node) {
+                    *address = inner.to_string();
+                }
+            }
+        }
+        addresses
     }
 
     fn save_schedule(&self) {
@@ -247,7 +263,7 @@ impl Operator<'_> {
     /// The sandbox's pids and addresses mean nothing to the caller.
     fn for_caller(&self, text: &str) -> String {
         let (cluster, mut text) = (self.running.cluster, without_pids(text));
-        for (node, address) in cluster.lab().members() {
+        for (node, address) in self.addresses() {
             if let Some(inner) = cluster.network().address(node) {
                 text = text.replace(&format!("listens on {inner}"), &format!("listens on {address}"));
             }

@@ -212,9 +212,15 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let messages = receive_messages(&control, shutdown, ended)?;
     let mut membership = Membership::new(&args.dir, current, reserved);
     let ended = loop {
-        let served =
-            Running { cluster: &cluster.read(), dir: &args.dir, disks, now_ns: &now_ns, schedule: &schedule }
-                .serve(&messages);
+        let served = Running {
+            cluster: &cluster.read(),
+            dir: &args.dir,
+            disks,
+            has_endpoints: true,
+            now_ns: &now_ns,
+            schedule: &schedule,
+        }
+        .serve(&messages);
         match served {
             Ok(Some(Resize { change, reply })) => {
                 // The caller may have disconnected.

@@ -92,6 +92,7 @@ struct Store<'a> {
 
 impl<'a> Store<'a> {
     fn open(dir: &'a Path) -> anyhow::Result<Store<'a>> {
+        super::kept::refuse(dir)?;
         let local = access::find(dir)?;
         if local.system.is_some() {
             let message = "only a cluster of the built-in store can change its nodes\nhint: start one with other --nodes in another --dir";
