@@ -36,6 +36,7 @@ const PRINTED_BY: &[(&str, &[&str])] = &[
     ("harness/src/cli/system", &["system"]),
     ("harness/src/cli/watchdog", &["check"]),
     ("harness/src/export", &["export"]),
+    ("harness/src/local_cluster/kept", &["run"]),
     ("harness/src/local_cluster", &["cluster"]),
     ("harness/src/nightly", &["nightly"]),
     ("harness/src/serve", &["serve"]),
