@@ -52,7 +52,7 @@ impl KeepUp {
     pub(crate) fn begin(run: &RunDir, dir: &Path, budget: &Budget) -> anyhow::Result<KeepUp> {
         fs::create_dir_all(run.nodes()).with_context(|| format!("create {}", run.nodes().display()))?;
         bind::cover(&run.nodes(), dir)?;
-        Ok(KeepUp { dir: dir.to_owned(), budget: budget.clone(), cluster: Mutex::default() })
+        Ok(KeepUp { dir: dir.to_owned(), budget: *budget, cluster: Mutex::default() })
     }
 
     /// Returns whether the run has found a bug by the time that its nodes would be stopped.

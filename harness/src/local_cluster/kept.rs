@@ -50,7 +50,6 @@ pub(crate) struct KeepUpArgs {
     /// After a violation or a failure of the cluster, leave its nodes running for `ordeal cluster exec`, as a local
     /// cluster in a new directory [default: ordeal-cluster]
     #[arg(long, value_name = "DIR", require_equals = true)]
-    #[expect(clippy::option_option, reason = "clap's type for a flag whose value is optional")]
     keep_up: Option<Option<PathBuf>>,
 }
 
