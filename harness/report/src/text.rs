@@ -424,7 +424,7 @@ pub fn faults(spans: &[FaultSpan]) -> String {
     })
 }
 
-/// Formats crashes, abandoned or unverified faults, and early stops, one per line.
+/// Formats crashes, failed recoveries, abandoned or unverified faults, and early stops, one per line.
 #[must_use]
 pub fn incidents(events: &[Event]) -> String {
     named_incidents(events, &NodeNames::default())
@@ -442,6 +442,7 @@ pub fn named_incidents(events: &[Event], names: &NodeNames) -> String {
             Event::NotVerified { at_ns, action, reason, .. } => {
                 (at_ns, format!("not verified: {action}: {reason}"))
             }
+            Event::NotRecovered { at_ns, reason, .. } => (at_ns, reason.replace('\n', " ")),
             Event::FaultMissed { at_ns, name, reason, .. } => (at_ns, format!("abandoned: {name}: {reason}")),
             Event::Stopped { stop } => (&stop.frozen_ns, format!("stopped at a violation: {stop}")),
             Event::Interrupted { at_ns } => (at_ns, "interrupted".to_owned()),

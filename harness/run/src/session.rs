@@ -286,9 +286,14 @@ impl<'a> Session<'a> {
     /// Records that the cluster does not work as it should. After an error of the harness, a fault may still be active
     /// or a node may be down, so the cluster is not to blame.
     pub(crate) fn report_unavailable(&self, description: impl Into<String>) {
+        self.report_stuck(None, description);
+    }
+
+    /// Like [`Session::report_unavailable`], with the node that is to blame, if there is one.
+    pub(crate) fn report_stuck(&self, node: Option<NodeId>, description: impl Into<String>) {
         let kind =
             if self.has_problem(Cause::SetUp) { ProblemKind::SetUp } else { ProblemKind::NotRecovered };
-        self.report(Problem::new(kind, description));
+        self.report(Problem { node, at_ns: Some(self.now_ns()), ..Problem::new(kind, description) });
     }
 
     pub(crate) fn checks(&self) -> MutexGuard<'_, Checks> {

@@ -103,6 +103,15 @@ pub enum Event {
         #[serde(rename = "last_words")]
         stderr_tail: Vec<String>,
     },
+    /// A node or the whole cluster did not work again after the faults.
+    NotRecovered {
+        /// When that was established.
+        at_ns: u64,
+        /// When the wait for it began.
+        since_ns: u64,
+        /// What it does not do.
+        reason: String,
+    },
     /// The cluster serves again.
     Recovered {
         /// The time.
@@ -239,6 +248,7 @@ pub fn spans(events: &[Event]) -> Vec<FaultSpan> {
             | Event::FaultMissed { .. }
             | Event::NotVerified { .. }
             | Event::Crashed { .. }
+            | Event::NotRecovered { .. }
             | Event::Recovered { .. }
             | Event::JudgedMeanwhile { .. }
             | Event::Stopped { .. }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Event, RunDir, spans};
 
-/// Starts the description of an action that failed.
+/// Starts the description of an action or a recovery that failed.
 const FAILED_ACTION: &str = "failed: ";
 
 /// One thing that happened to the cluster.
@@ -26,7 +26,7 @@ pub struct Incident {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum IncidentKind {
-    /// A node exited unexpectedly, or an action or an assertion failed.
+    /// A node exited unexpectedly or did not recover, or an action or an assertion failed.
     Failure,
     /// A fault that stops nodes or may cost them data.
     Crash,
@@ -97,6 +97,9 @@ impl RunDir {
                     Failure,
                     format!("{FAILED_ACTION}{action}: {}", reason.lines().next().unwrap_or_default()),
                 ),
+                Event::NotRecovered { at_ns, reason, .. } => {
+                    (at_ns, Failure, format!("{FAILED_ACTION}{}", reason.lines().next().unwrap_or_default()))
+                }
                 _ => return None,
             };
             Some(Incident::new(*at_ns, kind, text))

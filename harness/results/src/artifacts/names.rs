@@ -152,6 +152,7 @@ pub fn named_events(names: &NodeNames, events: &[Event]) -> Vec<Event> {
             }
             Event::FaultMissed { name, reason, .. } => vec![name, reason],
             Event::NotVerified { action, reason, .. } => vec![action, reason],
+            Event::NotRecovered { reason, .. } => vec![reason],
             _ => Vec::new(),
         };
         for text in texts {

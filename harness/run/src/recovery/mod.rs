@@ -134,7 +134,7 @@ impl Run<'_> {
             let has_crashed = cluster.processes().crashes().iter().any(|crash| crash.node == node);
             if cluster.supervisor().keeps_exiting(node) && !has_crashed && !session.has_problem(Cause::SetUp)
             {
-                session.report_unavailable(format!("{node} did not recover: it exits after each start"));
+                session.report_stuck(Some(node), format!("{node} did not recover: it exits after each start"));
             }
         }
         cluster.supervisor().has_quorum()
@@ -334,28 +334,26 @@ impl Check<'_> {
         was_crowded_out: bool,
     ) -> bool {
         let session = &self.run.session;
-        // The diagnosis looks at the time before this event.
-        let at_ns = nanos(self.since.duration_since(session.origin));
-        let report = |action: String, reason: String| {
-            match was_crowded_out {
-                true => {
-                    let text = format!("the machine was too busy to tell why {reason}");
-                    session.report_missed(checks::Check::Recovery, text);
-                }
-                false => session.report_unavailable(&reason),
+        let since_ns = nanos(self.since.duration_since(session.origin));
+        let report = |node: Option<NodeId>, reason: String| {
+            if was_crowded_out {
+                let text = format!("the machine was too busy to tell why {reason}");
+                session.report_missed(checks::Check::Recovery, text);
+                return;
             }
-            let event = Event::NotVerified { at_ns, fault: None, action, reason };
+            session.report_stuck(node, &reason);
+            let event = Event::NotRecovered { at_ns: session.now_ns(), since_ns, reason };
             session.report_error(session.events.write(&event).map_err(Into::into));
         };
         if !self.survey.takes_writes {
             self.state.is_down = true;
             if self.run.must_serve(self.cluster) {
-                report("recovery".to_owned(), describe_outage(missing, limit));
+                report(None, describe_outage(missing, limit));
             }
             return false;
         }
         for (&node, &ability) in missing {
-            report(format!("recovery of {node}"), self.describe_stuck_node(node, ability, limit));
+            report(Some(node), self.describe_stuck_node(node, ability, limit));
             self.cluster.supervisor().mark_lost(node);
         }
         if !self.cluster.supervisor().has_quorum() {
