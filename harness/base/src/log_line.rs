@@ -3,7 +3,7 @@
 use crate::mask;
 
 /// The prefix of a line is looked for in this many bytes.
-const PREFIX_BYTES_MAX: usize = 256;
+pub const PREFIX_BYTES_MAX: usize = 256;
 /// The field of a structured line that holds its message.
 const MESSAGE_FIELDS: [&str; 3] = ["\"msg\":", "\"message\":", " msg="];
 /// The levels that a message can do without. That of an error is kept.
@@ -25,6 +25,13 @@ pub fn message(line: &str) -> &str {
         rest = after;
     }
     if rest.is_empty() { line } else { rest }
+}
+
+/// An indented line continues a message, as a stack trace does, unless it has a time or a level of its own. Ordeal's own
+/// markers begin with dashes.
+pub fn begins_message(line: &str) -> bool {
+    let is_continuation = line.starts_with([' ', '\t']) && without_stamps(line).len() == line.len();
+    !is_continuation && !line.starts_with("--- ")
 }
 
 /// Skips the leading words of a line, if they are a time or a level with nothing but ids and punctuation around it.

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use ordeal_base::text::head;
 use ordeal_history::display::{counted, moment, printable, shell_word};
-use ordeal_results::artifacts::{Diagnosis, Effect, Incident, LogLine, RareLine, RunDir};
+use ordeal_results::artifacts::{Diagnosis, Effect, Incident, LogLine, RareLine, RunCounts, RunDir};
 use ordeal_results::verdict::log_templates;
 
 use super::markup::{self, cell, sentence};
@@ -37,14 +37,22 @@ pub fn rows(diagnosis: &Diagnosis, run: Option<&RunDir>) -> Vec<(String, String)
     add("at the time", others.chain(omitted(diagnosis)).collect());
     let stalls = diagnosis.stalls.iter().map(|it| printable(&format!("{} {}", moment(it.at_ns), it.text())));
     add("stalled", stalls.collect());
-    let clues =
-        diagnosis.rare_lines.iter().map(|clue| format!("{}  ({})", shortened(&clue.line), reasons(clue)));
-    add("in the logs", clues.collect());
+    add("in the logs", log_rows(diagnosis));
     add(
         "logs",
         Vec::from_iter(run.map(|run| logs_command(diagnosis, run, &run.path().display().to_string()))),
     );
     rows
+}
+
+/// Returns the log lines, the most telling first, each with the reasons for its choice.
+#[must_use]
+pub fn log_rows(diagnosis: &Diagnosis) -> Vec<String> {
+    diagnosis
+        .rare_lines
+        .iter()
+        .map(|clue| format!("{}  ({})", shortened(&clue.line), reasons(clue)))
+        .collect()
 }
 
 /// Returns the rows on the data: the effect, the operations that show it, and the number of anomalies.
@@ -61,7 +69,7 @@ pub fn data_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
 }
 
 /// Returns the rows that lead to the cause, for the default summary: the suspect faults if the headline `is_cut`
-/// before it could name them, and the best log lines. A line that is merely rare is left to `show`.
+/// before it could name them, and the best log lines.
 pub(super) fn lead_rows(diagnosis: &Diagnosis, is_cut: bool) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
     if is_cut {
@@ -76,14 +84,8 @@ pub(super) fn lead_rows(diagnosis: &Diagnosis, is_cut: bool) -> Vec<(&'static st
     }
     for (rank, clue) in diagnosis.rare_lines.iter().take(LEADS_MAX).enumerate() {
         // Any restart logs new lines, so being new earns only the first place.
-        let is_telling =
-            clue.mentions.is_some() || clue.repeats.is_some() || log_templates::is_grave(&clue.line.text);
-        if is_telling || (rank == 0 && clue.first_after.is_some()) {
-            // The line itself shows what it names.
-            let reasons = reasons(&RareLine { mentions: None, ..clue.clone() });
-            let node = clue.line.node.as_deref().unwrap_or_default();
-            let text = printable(&format!("{node} ({reasons}): {}", message(&clue.line)));
-            rows.push(("log", head(&text, LEAD_CHARS)));
+        if rank == 0 || is_telling(clue) {
+            rows.push(("log", lead(clue)));
         }
     }
     rows
@@ -225,14 +227,43 @@ fn cut_long_words(text: &str) -> String {
     words.join(" ")
 }
 
+/// Returns whether more speaks for a log line than that it is new.
+fn is_telling(clue: &RareLine) -> bool {
+    let is_lacking = clue.runs.is_some_and(|runs| runs.passing_with <= runs.passing / 2);
+    let is_repeated = clue.repeats.is_some() || clue.on_peers.is_some();
+    is_lacking || is_repeated || clue.mentions.is_some() || log_templates::is_grave(&clue.line.text)
+}
+
+/// Returns a log line for the default summary. Its message matters more than the reasons for its choice.
+fn lead(clue: &RareLine) -> String {
+    let node = clue.line.node.as_deref().unwrap_or_default();
+    let text = |reasons: String| printable(&format!("{node} ({reasons}): {}", message(&clue.line)));
+    // The line itself shows what it names.
+    let full = text(reasons(&RareLine { mentions: None, ..clue.clone() }));
+    let is_cut = full.chars().count() > LEAD_CHARS && clue.repeats.is_none();
+    head(&if is_cut { text(format!("{}×", clue.count)) } else { full }, LEAD_CHARS)
+}
+
 /// Says how often the kind of a log line occurs, and why it was chosen.
 fn reasons(clue: &RareLine) -> String {
     if let Some(repeats) = clue.repeats {
         return format!("{repeats}× before any fault, another node 1×");
     }
     let mut reasons = vec![format!("{}×", clue.count)];
+    if let Some(count) = clue.on_peers {
+        reasons.push(if count == 0 {
+            "not for its peers".to_owned()
+        } else {
+            format!("at most {count}× for a peer")
+        });
+    }
     reasons.extend(clue.mentions.as_ref().map(|term| format!("names {}", head(term, NAME_CHARS))));
     reasons.extend(clue.first_after.as_ref().map(|fault| format!("first after {}", head(fault, NAME_CHARS))));
+    if let Some(RunCounts { failing, failing_with, passing, passing_with }) = clue.runs {
+        reasons.push(format!(
+            "in {failing_with} of {failing} failing and {passing_with} of {passing} passing runs"
+        ));
+    }
     printable(&reasons.join(", "))
 }
 

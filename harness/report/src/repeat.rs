@@ -37,6 +37,16 @@ pub fn with_night(page: &str, address: Option<&str>) -> String {
     format!("{header}</header>{link}{}", old.map_or(rest, |(_, rest)| rest))
 }
 
+/// Gives a page the link to a night that an `earlier` page of its run had.
+#[must_use]
+pub fn with_night_of(page: &str, earlier: &str) -> String {
+    let rest = earlier.split_once("</header>").and_then(|(_, rest)| rest.strip_prefix(NIGHT_OPEN));
+    match rest.and_then(|rest| rest.split_once("</p>")) {
+        Some((link, _)) => page.replacen("</header>", &format!("</header>{NIGHT_OPEN}{link}</p>"), 1),
+        None => page.to_owned(),
+    }
+}
+
 /// Replaces the command in a page, for another place. That of a scenario names no directory, and stays.
 #[must_use]
 pub fn with_command(page: &str, command: &str) -> String {

@@ -1,10 +1,12 @@
-//! Gives a run that has ended what it could not write itself: its replays at speed 1, or its verdict if it was killed.
+//! Adds what later runs have shown to a run that has ended, and gives one that was killed its verdict.
 
 use anyhow::Context;
 use ordeal_history::Budget;
 use ordeal_output::problem::Problem;
+use ordeal_output::progress::{explain, say};
 use ordeal_report as report;
-use ordeal_results::artifacts::{RealTimeReplay, RunDir, RunResult};
+use ordeal_results::artifacts::{RealTimeReplay, RunDir, RunResult, RunState};
+use ordeal_results::verdict::log_contrast::Contrast;
 use ordeal_results::verdict::{RunFacts, conclude, reload, speed};
 
 /// Stores the result of the replays, and revises the verdict and the report.
@@ -41,4 +43,26 @@ pub fn conclude_killed(
     dir.write_report(&report::html(&concluded))?;
     dir.write_result(&concluded.result)?;
     Ok(concluded.result)
+}
+
+/// Chooses the log lines of a failing run by their contrast with other runs, and revises its diagnosis and its report.
+/// They are only hints, so a failure to do that is a warning.
+pub fn add_contrast(dir: &RunDir, contrast: &Contrast) {
+    if let Err(error) = try_add_contrast(dir, contrast) {
+        say(&format!(
+            "warning: the logs of {} were not compared with others: {}",
+            dir.name(),
+            explain(&error)
+        ));
+    }
+}
+
+fn try_add_contrast(dir: &RunDir, contrast: &Contrast) -> anyhow::Result<()> {
+    let RunState::Judged(mut result) = dir.state()? else { return Ok(()) };
+    if contrast.revise(&mut result)?
+        && let Ok(earlier) = std::fs::read_to_string(dir.report())
+    {
+        dir.write_report(&report::repeat::with_night_of(&report::html(&reload(*result)?), &earlier))?;
+    }
+    Ok(())
 }

@@ -293,7 +293,11 @@ impl<'a> Session<'a> {
     pub(crate) fn report_stuck(&self, node: Option<NodeId>, description: impl Into<String>) {
         let kind =
             if self.has_problem(Cause::SetUp) { ProblemKind::SetUp } else { ProblemKind::NotRecovered };
-        self.report(Problem { node, at_ns: Some(self.now_ns()), ..Problem::new(kind, description) });
+        let problem = Problem { node, at_ns: Some(self.now_ns()), ..Problem::new(kind, description) };
+        let is_new = self.problems.locked().iter().all(|earlier| earlier.text != problem.text);
+        if is_new {
+            self.report(problem);
+        }
     }
 
     pub(crate) fn checks(&self) -> MutexGuard<'_, Checks> {

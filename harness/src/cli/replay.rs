@@ -10,6 +10,8 @@ use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, Store};
+use ordeal_results::verdict::log_contrast::Contrast;
+use ordeal_run::amend::add_contrast;
 use serde::Serialize;
 
 use super::output::{print, print_json};
@@ -131,6 +133,7 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     let mut trial =
         args.confidence.map(|it| Trial::new(Rate { failed: earlier.failed, plays: earlier.replays }, it));
     let planned = args.times.or(trial.as_ref().map(Trial::needed)).unwrap_or(TIMES_DEFAULT);
+    let mut contrast = Contrast::of_failure(&run);
     // A trial makes up for replays that say nothing.
     for number in 1..=args.times.unwrap_or(if trial.is_some() { u32::MAX } else { planned }) {
         let times = planned.max(number);
@@ -151,6 +154,7 @@ fn replay(args: &ReplayArgs) -> CommandResult {
             measured.note(is_same, millis(took));
         }
         trial.iter_mut().for_each(|trial| trial.note(&result.summary, is_same, is_counted));
+        contrast.add_replay(&result, is_same);
         results.push(result);
         if let Some(dir) = cluster_dir.as_deref().filter(|dir| kept::failed_run(dir).is_some()) {
             // A run that passed has no failure to reproduce, so any will do.
@@ -166,6 +170,10 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     }
     let is_interrupted = pool.is_interrupted();
     drop(pool);
+    // A trial is meant for another build, whose logs differ for other reasons.
+    if trial.is_none() {
+        add_contrast(&run, &contrast);
+    }
     // Keep `latest` pointing at the original run, which the user may shrink or show next.
     let linked = latest.iter().try_for_each(|run| store.point_latest(run));
     // The stored rate is that of the schedule as it is written, on a build that has the failure. Replays that end at

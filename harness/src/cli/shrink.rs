@@ -16,6 +16,8 @@ use ordeal_plan::{Options, Schedule, has_episodes, seconds, timed_families};
 use ordeal_results::artifacts::require::Requirement;
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunState, Store};
+use ordeal_results::verdict::log_contrast::Contrast;
+use ordeal_run::amend::add_contrast;
 use ordeal_system::ExternalSystem;
 
 use super::output::print;
@@ -83,6 +85,7 @@ struct Replayer<'a> {
     /// The time before that which is kept for the conditions, once a replay has failed.
     reserved: Duration,
     replay_count: u32,
+    contrast: Contrast,
     /// The error that ended the search.
     fatal_error: Option<anyhow::Error>,
 }
@@ -138,16 +141,21 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
             args.budget / CONDITIONS_DIVISOR
         },
         replay_count: 0,
+        contrast: Contrast::of_failure(&run),
         fatal_error,
     };
     let mut shrunk = shrink(&original.schedule, &mut replayer);
     if let Some(shrunk) = &mut shrunk {
         replayer.reduce_conditions(shrunk, &usual);
     }
-    let Replayer { pool, last_failed, measured, replay_count, fatal_error, .. } = replayer;
+    let Replayer { pool, last_failed, measured, replay_count, contrast, fatal_error, .. } = replayer;
     let interrupted = pool.is_interrupted().then_some(Cause::Interrupted.code());
     drop(pool);
     remove_others(&replays, last_failed.as_deref());
+    add_contrast(&run, &contrast);
+    if let Some(kept) = &last_failed {
+        add_contrast(&RunDir::new(kept.into()), &contrast);
+    }
     if let Some(error) = fatal_error.filter(|_| interrupted.is_none()) {
         return Err(set_up_error(error));
     }
@@ -283,6 +291,7 @@ impl Replayer<'_> {
             Some(signature) => problems.iter().any(|problem| problem.has_signature(signature)),
             None => self.original.is_same(&result),
         };
+        self.contrast.add_replay(&result, failed);
         // The final reads may be the first to miss a write, long after the fault that lost it.
         let window =
             diagnosis.as_ref().and_then(|it| window_ms(dir, it)).filter(|_| has_episodes(&schedule.entries));

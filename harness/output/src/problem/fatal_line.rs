@@ -7,13 +7,13 @@
 
 use std::sync::LazyLock;
 
-use ordeal_base::log_line::message;
+use ordeal_base::log_line::{begins_message, message};
 use ordeal_base::mask;
 use regex_lite::Regex;
 
 use super::signature::normalize;
 
-/// The unindented lines that are ranked.
+/// The messages that are ranked.
 const LINES_MAX: usize = 60;
 /// The lines of ordinary work that may follow a fatal line, and an error. Other threads go on for a moment.
 const WORK_AFTER_FATAL_MAX: usize = 10;
@@ -102,7 +102,7 @@ enum Content {
 /// Returns the fatal line among the last `lines` of a program. If it has ended with a stack trace, the summary of that
 /// must come last.
 pub fn find<'a>(lines: &[&'a str], ending: Ending) -> Option<&'a str> {
-    let lines = Vec::from_iter(lines.iter().copied().filter(|line| begins_message(line)));
+    let lines = Vec::from_iter(lines.iter().copied().filter(|line| is_candidate(line)));
     let lines = &lines[lines.len().saturating_sub(LINES_MAX)..];
     let templates = Vec::from_iter(lines.iter().map(|line| mask::template(message(line))));
     let mut best = None;
@@ -158,10 +158,9 @@ fn without_variables(text: &str) -> String {
     normalize(&Vec::from_iter(words).join(" "))
 }
 
-/// Indented lines continue a message, except for that of an exception in C++. Ordeal's own markers begin with dashes.
-fn begins_message(line: &str) -> bool {
-    let is_indented = line.starts_with([' ', '\t']) && !line.contains("what():");
-    line.contains(char::is_alphabetic) && !is_indented && !line.starts_with("--- ")
+/// The message of an exception in C++ is indented.
+fn is_candidate(line: &str) -> bool {
+    line.contains(char::is_alphabetic) && (begins_message(line) || line.contains("what():"))
 }
 
 fn severity(line: &str) -> Severity {

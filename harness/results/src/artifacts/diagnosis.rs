@@ -80,7 +80,7 @@ pub struct RareLine {
     pub line: LogLine,
     /// The number of lines with its template in the whole run.
     pub count: u64,
-    /// The affected key or value, if the line names it.
+    /// The affected key, value or node, if the line names it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mentions: Option<String>,
     /// The fault after which its kind first appeared, unless that was logged before any fault too.
@@ -89,6 +89,23 @@ pub struct RareLine {
     /// How often its node logged it before any fault, if it did so repeatedly and another node only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeats: Option<u64>,
+    /// The most lines of its kind that a peer has since the first fault, if the failing node has many more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_peers: Option<u64>,
+    /// The runs that have its kind, if the run was compared with others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs: Option<RunCounts>,
+}
+
+/// How many runs have logged a kind of line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunCounts {
+    /// The runs with the same failure, and those of them that have the kind.
+    pub failing: u32,
+    pub failing_with: u32,
+    /// The same for the runs that passed.
+    pub passing: u32,
+    pub passing_with: u32,
 }
 
 impl Diagnosis {

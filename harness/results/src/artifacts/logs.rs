@@ -87,8 +87,17 @@ impl LogLine {
 
     /// Returns whether Ordeal has written it to mark the exit of its node.
     pub(crate) fn marks_exit(&self) -> bool {
+        self.has_mark(EXIT_MARK)
+    }
+
+    /// The same for a start.
+    pub(crate) fn marks_start(&self) -> bool {
+        self.has_mark(START_MARK)
+    }
+
+    fn has_mark(&self, mark: &str) -> bool {
         let event = self.node.as_deref().and_then(|node| self.text.strip_prefix("--- ")?.strip_prefix(node));
-        event.is_some_and(|event| event.starts_with(EXIT_MARK))
+        event.is_some_and(|event| event.starts_with(mark))
     }
 
     /// Returns the text in a form that is safe for a terminal.
@@ -127,9 +136,14 @@ impl RunDir {
 
     /// Returns whether the log of a node has one of these texts. That is much faster than reading its lines.
     pub fn log_contains(&self, node: &str, texts: &[&str]) -> bool {
-        let paths = LOG_FILES.iter().map(|name| self.nodes().join(node).join(name));
-        let mut logs = paths.filter(|path| path.is_file()).flat_map(fs::read);
+        let mut logs = self.log_files(node);
         logs.any(|log| texts.iter().any(|text| memchr::memmem::find(&log, text.as_bytes()).is_some()))
+    }
+
+    /// Returns the contents of the files of a node's log.
+    pub(crate) fn log_files(&self, node: &str) -> impl Iterator<Item = Vec<u8>> {
+        let paths = LOG_FILES.iter().map(move |name| self.nodes().join(node).join(name));
+        paths.filter(|path| path.is_file()).flat_map(fs::read)
     }
 
     /// Returns the lines of one node.

@@ -3,15 +3,16 @@
 use ordeal_base::mask;
 use ordeal_history::Budget;
 use ordeal_output::exit::Cause;
+use ordeal_output::problem::ProblemKind;
 
 use super::check::{DIVERGENT, LOST_WRITE, STALE_READ, is_stale};
 use super::impact::Impact;
 use super::kind_counts::{KindCounts, tally};
-use super::log_clues::Search;
+use super::log_clues;
 use super::mentions::Subject;
 use super::workload::{RunCheck, check_run};
 use crate::artifacts::{
-    DIAGNOSIS_VERSION, Diagnosis, Effect, Incident, IncidentKind, RunDir, RunResult, RunVerdict, spans,
+    DIAGNOSIS_VERSION, Diagnosis, Effect, Event, Incident, IncidentKind, RunDir, RunResult, RunVerdict, spans,
 };
 
 const INCIDENTS_MAX: usize = 8;
@@ -19,8 +20,6 @@ const INCIDENTS_MAX: usize = 8;
 const WINDOW_NS_MIN: u64 = 1_000_000_000;
 /// The window of a failure that no operation shows.
 const BEFORE_FAILURE_NS: u64 = 5_000_000_000;
-/// A line may arrive a little after the reply that it explains.
-const LOG_DELAY_NS: u64 = 20_000_000;
 
 impl RunResult {
     /// Gives a run with a violation or a crash its diagnosis, even if it has stored none. Other runs have none.
@@ -90,11 +89,14 @@ pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Dia
             // A broken invariant ends the faults.
             let is_fault = |it: &&Incident| matches!(it.kind, IncidentKind::Healing | IncidentKind::Restart);
             let healed_ns = incidents.iter().rfind(is_fault).or(incidents.last()).map_or(0, |it| it.at_ns);
-            let until_ns = failure_ns.unwrap_or(healed_ns);
-            let from_ns = until_ns.saturating_sub(BEFORE_FAILURE_NS);
+            let stuck = problems.iter().find(|problem| problem.kind == ProblemKind::NotRecovered);
+            let until_ns =
+                failure_ns.unwrap_or(healed_ns.max(stuck.and_then(|stuck| stuck.at_ns).unwrap_or(0)));
+            let began_ns = failure_ns.map_or(healed_ns, |failure_ns| began_ns(dir, failure_ns));
+            let from_ns = began_ns.saturating_sub(BEFORE_FAILURE_NS);
             let mut diagnosis =
                 Diagnosis { version: DIAGNOSIS_VERSION, from_ns, until_ns, ..Diagnosis::default() };
-            add_context(&mut diagnosis, dir, &Subject::default());
+            add_context(&mut diagnosis, dir, &Subject::of_problems(problems, dir));
             diagnosis
         }
     };
@@ -118,6 +120,18 @@ pub(super) fn effect_of(kind: &str) -> Option<Effect> {
         DIVERGENT | "divergent final reads" => Some(Effect::Divergent),
         _ => None,
     }
+}
+
+/// Returns when the failure began that was established at `failure_ns`. To show that a node is stuck takes a long wait.
+fn began_ns(dir: &RunDir, failure_ns: u64) -> u64 {
+    for event in dir.read_events().unwrap_or_default() {
+        if let Event::NotRecovered { at_ns, since_ns, .. } = event
+            && at_ns == failure_ns
+        {
+            return since_ns;
+        }
+    }
+    failure_ns
 }
 
 fn add_kind(diagnosis: &mut Diagnosis, kind: &str) {
@@ -151,13 +165,5 @@ fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, subject: &Subject) {
     diagnosis.incidents = incidents;
     diagnosis.stalls = super::stalls::suspects(dir.read_stalls(), from_ns, until_ns);
 
-    // A node may react to a suspect fault at once, long before the write.
-    let search = Search {
-        subject,
-        from_ns: diagnosis.suspects_ns.iter().copied().fold(from_ns, u64::min),
-        until_ns: diagnosis.suspects_ns.iter().copied().fold(until_ns, u64::max).saturating_add(LOG_DELAY_NS),
-        faults: &spans(&dir.read_events().unwrap_or_default()),
-        is_node_odd: diagnosis.effect != Some(Effect::Lost) && !diagnosis.observations.is_empty(),
-    };
-    diagnosis.rare_lines = search.clues(dir.log_lines(Vec::new()));
+    diagnosis.rare_lines = log_clues::choose(diagnosis, dir, subject, None);
 }

@@ -1,7 +1,14 @@
-//! Finds the key and the value of an anomaly in a log line.
+//! Finds the key and the value of an anomaly, or a node that is stuck, in a log line.
 //!
 //! A term counts only as a whole token, so `q1` is not in `q12`. A bare number or letter occurs everywhere by chance,
 //! so it also needs a word before it that says what it is, or the key in the same line.
+
+use std::net::Ipv4Addr;
+
+use ordeal_lab::net::kernel::HARNESS;
+use ordeal_output::problem::{Problem, ProblemKind};
+
+use crate::artifacts::{LogLine, RunDir};
 
 /// More keys or values than this no longer single out a line.
 const TERMS_MAX: usize = 8;
@@ -11,20 +18,33 @@ const DISTINCT_DIGITS_MIN: usize = 7;
 const KEY_LABELS: [&str; 8] = ["key", "queue", "set", "list", "topic", "counter", "register", "account"];
 const VALUE_LABELS: [&str; 8] = ["value", "val", "element", "item", "message", "msg", "job", "task"];
 
-/// The subject of an anomaly.
+/// The subject of a failure.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Subject {
     keys: Vec<String>,
     values: Vec<String>,
-    /// The node that gave the wrong answer.
+    /// The node that gave the wrong answer, or that failed first.
     pub(super) node: Option<String>,
+    /// The nodes that have crashed or not recovered.
+    pub(super) failed: Vec<String>,
+    /// What other nodes may call `node`, if it is stuck.
+    node_terms: Vec<String>,
 }
 
 /// A term of a subject that a line names. A value says more than a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Mention<'a> {
+    /// The subject's node, by whatever name.
+    Node(&'a str),
     Key(&'a str),
     Value(&'a str),
+}
+
+impl<'a> Mention<'a> {
+    pub(super) fn term(self) -> &'a str {
+        let (Mention::Node(term) | Mention::Key(term) | Mention::Value(term)) = self;
+        term
+    }
 }
 
 impl Subject {
@@ -33,7 +53,42 @@ impl Subject {
         values: impl IntoIterator<Item = String>,
         node: Option<&str>,
     ) -> Subject {
-        Subject { keys: terms(keys), values: terms(values), node: node.map(str::to_owned) }
+        Subject {
+            keys: terms(keys),
+            values: terms(values),
+            node: node.map(str::to_owned),
+            ..Subject::default()
+        }
+    }
+
+    /// Returns the subject of a failure that no operation shows. If no node is to blame, all have failed.
+    pub(super) fn of_problems(problems: &[Problem], dir: &RunDir) -> Subject {
+        let bugs = Vec::from_iter(problems.iter().filter(|problem| problem.is_bug()));
+        let Some(Problem { node: Some(node), kind, .. }) = bugs.first() else {
+            return Subject { failed: dir.logged_nodes(), ..Subject::default() };
+        };
+        let mut node_terms = Vec::new();
+        if *kind == ProblemKind::NotRecovered {
+            node_terms = vec![node.to_string(), dir.names().label(*node)];
+            // The address of a node differs from that of the harness in its last byte.
+            let [a, b, c, _] = HARNESS.octets();
+            if let Ok(number) = u8::try_from(node.0) {
+                node_terms.push(Ipv4Addr::new(a, b, c, number).to_string());
+            }
+        }
+        Subject {
+            node: Some(node.to_string()),
+            failed: bugs.iter().filter_map(|bug| Some(bug.node?.to_string())).collect(),
+            node_terms: terms(node_terms),
+            ..Subject::default()
+        }
+    }
+
+    /// Returns the stuck node, if the line of another node names it.
+    pub(super) fn find_node_in(&self, line: &LogLine) -> Option<Mention<'_>> {
+        let node = self.node.as_deref().filter(|node| line.node.as_deref() != Some(node))?;
+        let is_named = self.node_terms.iter().any(|term| names(&line.text, term, &[], false));
+        is_named.then_some(Mention::Node(node))
     }
 
     /// Returns the most telling term that a line names.

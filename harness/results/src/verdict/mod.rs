@@ -20,6 +20,7 @@ pub mod jobs;
 mod kept_promise;
 pub mod kind_counts;
 mod log_clues;
+pub mod log_contrast;
 pub mod log_templates;
 mod mentions;
 mod merge;

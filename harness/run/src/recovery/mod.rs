@@ -134,7 +134,8 @@ impl Run<'_> {
             let has_crashed = cluster.processes().crashes().iter().any(|crash| crash.node == node);
             if cluster.supervisor().keeps_exiting(node) && !has_crashed && !session.has_problem(Cause::SetUp)
             {
-                session.report_stuck(Some(node), format!("{node} did not recover: it exits after each start"));
+                session
+                    .report_stuck(Some(node), format!("{node} did not recover: it exits after each start"));
             }
         }
         cluster.supervisor().has_quorum()

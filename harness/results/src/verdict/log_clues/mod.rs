@@ -1,0 +1,395 @@
+//! Chooses the log lines that may explain a failure, one of each kind, the most telling first.
+//!
+//! A *kind* is a [template](super::log_templates). A healthy system logs alarming words too, so a kind matters only as
+//! far as it sets the failure apart from something that worked:
+//!
+//! - from the *baseline*, which is the time before the first fault, if it has become much more frequent since;
+//! - from the failing node's peers, if that node repeats it and they do not;
+//! - from [passing runs](super::log_contrast), if the failing runs have it and those lack it.
+//!
+//! The score of a kind is that *contrast*, times the *interest* of its line that is nearest to the failure: what the line
+//! says, and when it came.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use super::histories::phase_ns;
+use super::log_contrast::Contrast;
+use super::log_templates::{TEMPLATES_MAX, is_warning, message, message_template, weight};
+use super::mentions::{Mention, Subject};
+use crate::artifacts::{Diagnosis, Effect, FaultSpan, LogLine, RareLine, RunCounts, RunDir, spans};
+
+/// The lines that are reported.
+const LINES_MAX: usize = 8;
+const TEXT_CHARS_MAX: usize = 1_000;
+/// The shortest window, and the shortest baseline from which a rate is derived.
+const SECOND_NS: u64 = 1_000_000_000;
+/// A line may arrive after the reply that it explains, above all on a busy machine.
+const LOG_DELAY_NS: u64 = 200_000_000;
+/// Rates vary, so a kind has risen only if it is more than this many times as frequent as in the baseline.
+const RISE_MIN: f64 = 3.0;
+/// The same, for a node and the peer that has logged most.
+const EXCESS_MIN: f64 = 2.0;
+/// A kind with less contrast is not reported.
+const CONTRAST_MIN: f64 = 0.05;
+/// One event often logs many lines. Of those that lie this close on one node, two are reported.
+const BURST_LINES: u64 = 30;
+/// A longer message is a dump of some state, which a reader cannot take in.
+const READABLE_BYTES_MAX: usize = 200;
+/// A line that returns within so many lines, as often as this, shows a step that ran again. More is a loop.
+const REPEAT_LINES_MAX: u64 = 5;
+const REPEATS_MAX: u64 = 3;
+/// Such a step ranks above the usual reactions to a fault, and below a new warning that names the subject.
+const REPEATED_STEP_SCORE: f64 = 9.0;
+/// Fewer words than this are shared by chance.
+const SHARED_WORDS_MIN: usize = 4;
+
+/// Returns the lines of a run that bear on its diagnosis.
+pub(super) fn choose(
+    diagnosis: &Diagnosis,
+    dir: &RunDir,
+    subject: &Subject,
+    contrast: Option<&Contrast>,
+) -> Vec<RareLine> {
+    let events = dir.read_events().unwrap_or_default();
+    // A node may react to a suspect fault at once, long before the write.
+    let suspects_ns = diagnosis.suspects_ns.iter().copied();
+    let from_ns = diagnosis.from_ns.min(diagnosis.until_ns.saturating_sub(SECOND_NS));
+    // Data that is lost everywhere says nothing against the node that was asked for it.
+    let is_node_odd = diagnosis.effect != Some(Effect::Lost) && !diagnosis.observations.is_empty();
+    let failing = if is_node_odd { Vec::from_iter(subject.node.clone()) } else { subject.failed.clone() };
+    let search = Search {
+        subject,
+        peers: peers(dir, &failing),
+        failing,
+        clients_ns: phase_ns(&events, "clients").unwrap_or(0),
+        from_ns: suspects_ns.clone().fold(from_ns, u64::min),
+        until_ns: suspects_ns.fold(diagnosis.until_ns, u64::max),
+        faults: &spans(&events),
+        contrast,
+    };
+    search.clues(dir.log_lines(Vec::new()))
+}
+
+/// The known facts of a failure.
+struct Search<'a> {
+    subject: &'a Subject,
+    /// The nodes that have failed, and the others of their roles.
+    failing: Vec<String>,
+    peers: Vec<String>,
+    /// When the clients began.
+    clients_ns: u64,
+    /// The *window*, in which the cause most likely lies. It ends at the failure.
+    from_ns: u64,
+    until_ns: u64,
+    /// All faults of the run.
+    faults: &'a [FaultSpan],
+    contrast: Option<&'a Contrast>,
+}
+
+/// The lines of one template.
+#[derive(Default)]
+struct Kind<'a> {
+    /// Those of the whole run. The other fields end at the failure.
+    count: u64,
+    first_ns: Option<u64>,
+    /// By the node that wrote them, or else by the failing node that they name.
+    nodes: BTreeMap<Arc<str>, Tally>,
+    example: Option<Example<'a>>,
+}
+
+/// The lines of one kind and one node.
+#[derive(Default)]
+struct Tally {
+    baseline: u64,
+    later: u64,
+    /// The last line of the baseline, as long as each has closely followed an equal one.
+    repeated: Option<LogLine>,
+}
+
+/// The line that stands for its kind.
+struct Example<'a> {
+    line: LogLine,
+    mention: Option<Mention<'a>>,
+}
+
+/// How often each node has started again between the baseline and the failure.
+type Restarts = BTreeMap<Arc<str>, u64>;
+
+struct Ranked {
+    score: f64,
+    clue: RareLine,
+}
+
+impl<'a> Search<'a> {
+    /// Returns the lines that matter among the `lines` of a run, which come in the order of their times.
+    fn clues(&self, lines: impl Iterator<Item = LogLine>) -> Vec<RareLine> {
+        let mut kinds = HashMap::<String, Kind<'a>>::new();
+        let mut restarts = Restarts::new();
+        let baseline_ns = self.baseline_ns();
+        for line in lines {
+            let Some(node) = line.node.clone() else { continue };
+            if line.marks_start() && line.at_ns.is_some_and(|ns| (baseline_ns..=self.until_ns).contains(&ns))
+            {
+                *restarts.entry(node).or_default() += 1;
+            } else if let Some(template) = message_template(&line)
+                && (kinds.len() < TEMPLATES_MAX || kinds.contains_key(&template))
+            {
+                self.add(kinds.entry(template).or_default(), node, line, baseline_ns);
+            }
+        }
+        let mut ranked = Vec::from_iter(self.repeated_step(&kinds));
+        for (template, kind) in &kinds {
+            ranked.extend(self.rank(template, kind, &restarts));
+        }
+        // Of equals, the later one is nearer to the failure.
+        let order =
+            |Ranked { clue, .. }: &Ranked| (clue.line.at_ns, clue.line.node.clone(), clue.line.number);
+        ranked.sort_by(|one, other| {
+            other.score.total_cmp(&one.score).then_with(|| order(other).cmp(&order(one)))
+        });
+
+        let mut chosen: Vec<RareLine> = Vec::new();
+        for Ranked { clue, .. } in ranked {
+            let is_near =
+                |other: &&RareLine| other.line.distance(&clue.line).is_some_and(|lines| lines < BURST_LINES);
+            let is_known = chosen.iter().any(|other| says_the_same(&other.line, &clue.line));
+            if !is_known && chosen.iter().filter(is_near).count() < 2 {
+                chosen.push(clue);
+            }
+            if chosen.len() == LINES_MAX {
+                break;
+            }
+        }
+        chosen
+    }
+
+    /// Returns when the baseline ends: at the first fault, or else shortly before the failure.
+    fn baseline_ns(&self) -> u64 {
+        let first_ns = self.faults.iter().map(FaultSpan::asked_ns).filter(|ns| *ns <= self.until_ns).min();
+        first_ns.unwrap_or(self.from_ns)
+    }
+
+    fn add(&self, kind: &mut Kind<'a>, writer: Arc<str>, mut line: LogLine, baseline_ns: u64) {
+        kind.count += 1;
+        if line.at_ns > Some(self.until_ns.saturating_add(LOG_DELAY_NS)) {
+            return;
+        }
+        kind.first_ns = kind.first_ns.or(line.at_ns);
+        let mention = self.subject.find_in(&line.text).or_else(|| self.subject.find_node_in(&line));
+        if let Some((end, _)) = line.text.char_indices().nth(TEXT_CHARS_MAX) {
+            line.text.truncate(end);
+            line.text.shrink_to_fit();
+        }
+
+        // Why a node is stuck is often known only to the peers that turn it away.
+        let node = if let Some(Mention::Node(node)) = mention { node.into() } else { writer };
+        let tally = kind.nodes.entry(node).or_default();
+        if line.at_ns.is_some_and(|at_ns| at_ns < baseline_ns) {
+            tally.add_to_baseline(&line);
+        } else {
+            tally.later += 1;
+        }
+
+        // The example is the last of the lines that have most to do with the subject.
+        let merit = |Example { line, mention }: &Example<'a>| {
+            let is_own = line.node.as_deref() == self.subject.node.as_deref();
+            (*mention, line.at_ns <= Some(self.until_ns), self.is_in_window(line), is_own)
+        };
+        let example = Example { line, mention };
+        if kind.example.as_ref().is_none_or(|old| merit(&example) >= merit(old)) {
+            kind.example = Some(example);
+        }
+    }
+
+    /// Returns the score and the example of a kind, unless nothing sets it apart.
+    fn rank(&self, template: &str, kind: &Kind<'_>, restarts: &Restarts) -> Option<Ranked> {
+        let example = kind.example.as_ref()?;
+        let own = kind.most_of(&self.failing, restarts);
+        let on_peers = kind.most_of(&self.peers, restarts);
+        // A single line is no repetition.
+        let excess = share_above(own as f64, EXCESS_MIN * on_peers as f64 + 1.0);
+        let mut contrast = self.rise(kind, restarts) + excess / 2.0;
+        let runs = self.contrast.and_then(|contrast| contrast.runs_with(template));
+        if let Some(runs) = runs {
+            contrast = with_other_runs(contrast, runs);
+        }
+        // Even a log of all requests shows where the value went.
+        if let Some(Mention::Value(_)) = example.mention {
+            contrast = contrast.max(2.0 * CONTRAST_MIN);
+        }
+        if contrast < CONTRAST_MIN {
+            return None;
+        }
+        let clue = RareLine {
+            line: example.line.clone(),
+            count: kind.count,
+            mentions: example.mention.map(|mention| mention.term().to_owned()),
+            first_after: self.first_after(kind, example),
+            repeats: None,
+            on_peers: (excess >= 0.5 && !self.peers.is_empty()).then_some(on_peers),
+            runs,
+        };
+        Some(Ranked { score: contrast * self.interest(example), clue })
+    }
+
+    /// Returns the share of a kind's lines since the baseline that neither its earlier rate nor restarts explain.
+    fn rise(&self, kind: &Kind<'_>, restarts: &Restarts) -> f64 {
+        let later: u64 = kind.nodes.values().map(|tally| tally.later).sum();
+        if kind.first_ns.is_none() {
+            // A log without times has no baseline. The more frequent a kind is, the more likely it was there.
+            return 1.0 / (1.0 + (later as f64).ln());
+        }
+        let baseline_ns = self.baseline_ns();
+        let before_ns = baseline_ns.saturating_sub(self.clients_ns).max(SECOND_NS);
+        let times_as_long = self.until_ns.saturating_sub(baseline_ns) as f64 / before_ns as f64;
+        let starts = restarts.values().max().copied().unwrap_or(0) as f64;
+        let baseline: u64 = kind.nodes.values().map(|tally| tally.baseline).sum();
+        share_above(later as f64, RISE_MIN * baseline as f64 * times_as_long.max(starts).max(1.0))
+    }
+
+    /// Returns how much a reader would make of a line, which is at least 1.
+    fn interest(&self, Example { line, mention }: &Example<'_>) -> f64 {
+        let mut interest = 2.0 + weight(&line.text);
+        if is_warning(&line.text) {
+            interest += 2.0;
+        }
+        interest += match mention {
+            Some(Mention::Value(_)) => 6.0,
+            Some(Mention::Key(_)) => 4.0,
+            Some(Mention::Node(_)) => 1.0,
+            None => 0.0,
+        };
+        if self.is_in_window(line) {
+            let distance_s = line.at_ns.map_or(0, |ns| ns.abs_diff(self.until_ns)) as f64 / SECOND_NS as f64;
+            interest += 1.0 + 0.5 / (1.0 + distance_s);
+        }
+        if message(&line.text).len() > READABLE_BYTES_MAX {
+            interest -= 1.0;
+        }
+        interest
+    }
+
+    /// Returns the fault after which a kind first appeared.
+    fn first_after(&self, kind: &Kind<'_>, example: &Example<'_>) -> Option<String> {
+        let first_ns = kind.first_ns?;
+        // A fault before the window would only mislead, unless the line ties it to the subject.
+        if first_ns < self.from_ns && example.mention.is_none() {
+            return None;
+        }
+        let earlier = self.faults.iter().filter(|fault| fault.asked_ns() <= first_ns);
+        earlier.max_by_key(|fault| fault.asked_ns()).map(|fault| fault.name.clone())
+    }
+
+    /// Compares the failing node with its peers within the baseline. All were treated alike then, so even a step that
+    /// it took twice and a peer once counts. A fault may only expose what such a start has broken. Of several steps, the
+    /// last says where the repetition ended.
+    fn repeated_step(&self, kinds: &HashMap<String, Kind<'_>>) -> Option<Ranked> {
+        let node = self.failing.first()?;
+        let mut steps = Vec::new();
+        for (template, kind) in kinds {
+            let has_one =
+                |peer: &String| kind.nodes.get(peer.as_str()).is_some_and(|tally| tally.baseline == 1);
+            if let Some(Tally { baseline: repeats @ 2..=REPEATS_MAX, repeated: Some(line), .. }) =
+                kind.nodes.get(node.as_str())
+                && line.node.as_deref() == Some(node)
+                && self.peers.iter().any(has_one)
+            {
+                steps.push(RareLine {
+                    line: line.clone(),
+                    count: kind.count,
+                    mentions: None,
+                    first_after: None,
+                    repeats: Some(*repeats),
+                    on_peers: None,
+                    runs: self.contrast.and_then(|contrast| contrast.runs_with(template)),
+                });
+            }
+        }
+        let clue = steps.into_iter().max_by_key(|step| step.line.number)?;
+        let contrast = clue.runs.map_or(1.0, |runs| with_other_runs(1.0, runs));
+        Some(Ranked { score: contrast * REPEATED_STEP_SCORE, clue })
+    }
+
+    /// Lines without a time all count as inside.
+    fn is_in_window(&self, line: &LogLine) -> bool {
+        line.at_ns.is_none_or(|at_ns| at_ns >= self.from_ns)
+    }
+}
+
+impl Kind<'_> {
+    /// Returns the most lines that one of `nodes` has since the baseline, beyond those that it logs at each start.
+    fn most_of(&self, nodes: &[String], restarts: &Restarts) -> u64 {
+        let mut most = 0;
+        for node in nodes {
+            if let Some(tally) = self.nodes.get(node.as_str()) {
+                let starts = restarts.get(node.as_str()).copied().unwrap_or(0);
+                most = most.max(tally.later.saturating_sub(starts * tally.baseline.max(1)));
+            }
+        }
+        most
+    }
+}
+
+impl Tally {
+    fn add_to_baseline(&mut self, line: &LogLine) {
+        let is_repetition = self.repeated.as_ref().is_some_and(|last| {
+            last.distance(line).is_some_and(|lines| lines <= REPEAT_LINES_MAX)
+                && message(&last.text) == message(&line.text)
+        });
+        self.repeated = (self.baseline == 0 || is_repetition).then(|| line.clone());
+        self.baseline += 1;
+    }
+}
+
+/// Returns the nodes that share a role with the first of the `failing` ones, and have not failed.
+fn peers(dir: &RunDir, failing: &[String]) -> Vec<String> {
+    let mut peers = dir.logged_nodes();
+    for role in dir.read_coverage().unwrap_or_default().roles {
+        let members = Vec::from_iter(role.nodes.iter().map(ToString::to_string));
+        if failing.first().is_some_and(|node| members.contains(node)) {
+            peers = members;
+        }
+    }
+    peers.retain(|node| !failing.contains(node));
+    peers
+}
+
+/// Returns the share of `count` that exceeds `usual`.
+fn share_above(count: f64, usual: f64) -> f64 {
+    if count > usual { 1.0 - usual / count } else { 0.0 }
+}
+
+/// Corrects the contrast that one run shows by what other runs show. They count the more, the more there are.
+fn with_other_runs(contrast: f64, runs: RunCounts) -> f64 {
+    let [failing_with, failing, passing_with, passing] =
+        [runs.failing_with, runs.failing, runs.passing_with, runs.passing].map(f64::from);
+    let failing_share = (failing_with + 1.0) / (failing + 1.0);
+    let passing_share = passing_with / (passing + 1.0);
+    let difference = (failing_with / failing - passing_with / passing).max(0.0);
+    let certainty = failing / (failing + 1.0) * passing / (passing + 1.0);
+    // A cause need not lead to a failure each time, so a kind that all runs have keeps a part of its contrast.
+    contrast * failing_share * (1.0 - 0.8 * passing_share) + 2.0 * difference * certainty
+}
+
+/// Returns whether one line has the reason or nearly all words of the other, as an error does that is logged again as a cause.
+fn says_the_same(one: &LogLine, other: &LogLine) -> bool {
+    let words = |line: &LogLine| -> BTreeSet<String> {
+        let template = message_template(line).unwrap_or_default();
+        template
+            .split(|letter: char| !letter.is_alphabetic())
+            .filter(|it| !it.is_empty())
+            .map(str::to_owned)
+            .collect()
+    };
+    let [reason, other_reason] = [one, other].map(|line| line.text.rsplit(": ").next().unwrap_or_default());
+    if reason == other_reason && reason.split(' ').count() >= SHARED_WORDS_MIN {
+        return true;
+    }
+    let (one, other) = (words(one), words(other));
+    let fewest = one.len().min(other.len());
+    one == other || (fewest >= SHARED_WORDS_MIN && 5 * one.intersection(&other).count() >= 4 * fewest)
+}
+
+#[cfg(test)]
+mod tests;
