@@ -38,6 +38,7 @@ mod jobs;
 mod keep_up;
 mod links;
 mod local_cluster;
+mod log_lines;
 mod loss;
 mod maelstrom;
 mod manual_faults;

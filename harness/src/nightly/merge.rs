@@ -63,6 +63,7 @@ pub(crate) fn merge(
         store.copy_files(source.dir, &records, max_bytes)?;
     }
     store.prune(&records, max_bytes);
+    super::contrast::revise_kept_runs(store, &records);
     if changed.is_empty() && !others.is_empty() {
         say("note: these directories have no results that were not merged before");
     }

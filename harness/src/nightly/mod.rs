@@ -9,6 +9,7 @@
 //!                         ├─ run::child  `ordeal run`, `crash-test` and `shrink` as children
 //!                         ├─ child_run   reads the result of one
 //!                         ├─ known       decides whether a failure is accepted
+//!                         ├─ contrast    compares the logs of failing and passing runs
 //!                         └─ retention   keeps the store under its cap
 //! ```
 //!
@@ -19,6 +20,7 @@
 pub(crate) mod build;
 mod child_run;
 pub(crate) mod config;
+mod contrast;
 mod known;
 mod load;
 pub(crate) mod merge;

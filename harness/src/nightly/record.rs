@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::build::Build;
 use super::config::{Settings, crash_test_args};
+use super::contrast::NightKinds;
 use super::usage::Usage;
 
 pub(super) const VERSION: u32 = 2;
@@ -77,6 +78,8 @@ pub(crate) struct Record {
     /// The entries of `[[known]]` that do not name one group, each with the signatures that it may mean.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) ambiguous_known: BTreeMap<String, BTreeSet<String>>,
+    #[serde(default)]
+    pub(super) log_kinds: NightKinds,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

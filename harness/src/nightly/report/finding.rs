@@ -55,6 +55,9 @@ pub(super) struct Finding {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) named_message: Option<String>,
     pub(super) output: String,
+    /// The best lines of the diagnosis of its first kept run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) log_lines: Vec<String>,
     pub(super) command: String,
     /// For a crash test, the command that checks the kept image again.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -169,6 +172,7 @@ impl Finding {
             named_message: example.named_message.clone(),
             output: example.output.clone(),
             command: recipe.command_line(&newest.settings, schedule_path.as_deref()),
+            log_lines: crate::nightly::contrast::log_lines(dir, example),
             recheck: image
                 .map(|it| format!("ordeal crash-test --recheck {}", shell_word(&it.display().to_string()))),
             reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),

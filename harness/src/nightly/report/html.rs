@@ -102,6 +102,9 @@ impl Report {
                     @for (title, build) in group.builds.lines() { dt { (title) } dd { (Text(build)) } }
                 }
                 (links(root, "Reports", &group.reports))
+                @if !group.log_lines.is_empty() {
+                    details open { summary { "In the logs" } pre { (Text(group.log_lines.join("\n"))) } }
+                }
                 @if !group.output.is_empty() {
                     details open { summary { "Last output" } pre { (Text(&group.output)) } }
                 }

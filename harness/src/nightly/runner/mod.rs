@@ -119,6 +119,9 @@ pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
     runner.jobs.clear();
     store.clear_work(runner.records);
     runner.screen.clear();
+    if runner.tonight().state == State::Finished {
+        super::contrast::revise_kept_runs(store, runner.records);
+    }
     // A merge keeps the copy of a record with the most elapsed time.
     runner.tonight_mut().elapsed_ms += 1;
     if let Err(error) = store.save(runner.tonight()) {

@@ -107,6 +107,7 @@ impl Runner<'_> {
         self.add_lesser_anomalies(job, &mut outcome);
         let confirmation = self.doubt_failures(job, &mut outcome);
         if !matches!(job.task.purpose, Purpose::Canary) {
+            self.tonight_mut().log_kinds.note(outcome.result.as_ref());
             self.note_warnings_and_checks(job, &outcome);
             self.record_replays_at_speed_1(job, &outcome)?;
         }
