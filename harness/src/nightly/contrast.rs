@@ -70,7 +70,10 @@ pub(super) fn revise_kept_runs(store: &Store, records: &[Record]) {
 /// Returns the best log lines of a failure, if its run is still in the store in `dir`.
 pub(super) fn log_lines(dir: &Path, example: &Example) -> Vec<String> {
     let run = RunDir::new(dir.join(FAILURES).join(&example.id));
-    let Some(diagnosis) = run.read_diagnosis().filter(|_| !example.is_secondary) else { return Vec::new() };
+    if example.is_secondary {
+        return Vec::new();
+    }
+    let Some(diagnosis) = run.read_diagnosis() else { return Vec::new() };
     let mut lines = log_rows(&named_diagnosis(&run.names(), &diagnosis));
     lines.truncate(LINES_MAX);
     lines

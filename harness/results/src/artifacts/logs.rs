@@ -151,6 +151,15 @@ impl RunDir {
         node_lines(&self.nodes(), node, &node.into(), &mut Cursor::default())
     }
 
+    /// Returns the lines of the restart by which the audit has confirmed a failure, if it has. Their node is a directory
+    /// of the run, such as `crash-state/n1`.
+    pub(crate) fn audit_log_lines(&self) -> impl Iterator<Item = LogLine> + use<> {
+        let dir = self.path().join(RunDir::CRASH_STATE);
+        self.logged_nodes().into_iter().flat_map(move |node| {
+            node_lines(&dir, &node, &format!("{}/{node}", RunDir::CRASH_STATE).into(), &mut Cursor::default())
+        })
+    }
+
     /// Returns the lines of all nodes, the run's incidents and the `added` lines, in the order of their times.
     pub fn log_lines(&self, added: Vec<LogLine>) -> impl Iterator<Item = LogLine> + use<> {
         self.named_log_lines(added, &NodeNames::default())

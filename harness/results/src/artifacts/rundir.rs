@@ -48,6 +48,9 @@ pub enum RunState {
 }
 
 impl RunDir {
+    /// The subdirectory with the disks and the logs of a failure that the audit has found.
+    pub const CRASH_STATE: &str = "crash-state";
+
     pub fn new(path: PathBuf) -> Self {
         RunDir { path }
     }

@@ -27,6 +27,8 @@ pub(super) struct Subject {
     pub(super) node: Option<String>,
     /// The nodes that have crashed or not recovered.
     pub(super) failed: Vec<String>,
+    /// Whether the run itself went well, and only the audit's restart of its disks has failed.
+    pub(super) is_of_audit: bool,
     /// What other nodes may call `node`, if it is stuck.
     node_terms: Vec<String>,
 }
@@ -64,6 +66,9 @@ impl Subject {
     /// Returns the subject of a failure that no operation shows. If no node is to blame, all have failed.
     pub(super) fn of_problems(problems: &[Problem], dir: &RunDir) -> Subject {
         let bugs = Vec::from_iter(problems.iter().filter(|problem| problem.is_bug()));
+        if bugs.len() == 1 && dir.audit_log_lines().next().is_some() {
+            return Subject { is_of_audit: true, ..Subject::default() };
+        }
         let Some(Problem { node: Some(node), kind, .. }) = bugs.first() else {
             return Subject { failed: dir.logged_nodes(), ..Subject::default() };
         };

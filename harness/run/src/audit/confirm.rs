@@ -33,7 +33,7 @@ use super::values::Suspicion;
 use crate::Run;
 
 /// The directory of a run that holds the disks, the logs and the history of a restart that failed.
-const DIR: &str = "crash-state";
+const DIR: &str = ordeal_results::artifacts::RunDir::CRASH_STATE;
 /// The suspicions that are tried.
 const SUSPICIONS_MAX: usize = 4;
 /// By default, crash states get this share of the run's time, within these bounds.

@@ -52,6 +52,9 @@ pub(super) fn choose(
     contrast: Option<&Contrast>,
 ) -> Vec<RareLine> {
     let events = dir.read_events().unwrap_or_default();
+    if subject.is_of_audit {
+        return choose_from_audit(diagnosis.until_ns, dir, &spans(&events));
+    }
     // A node may react to a suspect fault at once, long before the write.
     let suspects_ns = diagnosis.suspects_ns.iter().copied();
     let from_ns = diagnosis.from_ns.min(diagnosis.until_ns.saturating_sub(SECOND_NS));
@@ -69,6 +72,26 @@ pub(super) fn choose(
         contrast,
     };
     search.clues(dir.log_lines(Vec::new()))
+}
+
+/// Compares the audit's restart, on the disks as they were at `at_ns`, with the run's baseline. The restart has no place
+/// on the run's clock, so its lines get that time.
+fn choose_from_audit(at_ns: u64, dir: &RunDir, faults: &[FaultSpan]) -> Vec<RareLine> {
+    let first_fault_ns = faults.iter().map(FaultSpan::asked_ns).min().unwrap_or(u64::MAX);
+    let baseline = dir.log_lines(Vec::new()).take_while(|line| line.at_ns < Some(first_fault_ns));
+    let baseline = baseline.map(|line| LogLine { at_ns: Some(0), ..line });
+    let restart = dir.audit_log_lines().map(|line| LogLine { at_ns: Some(at_ns), ..line });
+    let search = Search {
+        subject: &Subject::default(),
+        failing: Vec::new(),
+        peers: Vec::new(),
+        clients_ns: 0,
+        from_ns: at_ns,
+        until_ns: at_ns,
+        faults: &[],
+        contrast: None,
+    };
+    search.clues(baseline.chain(restart))
 }
 
 /// The known facts of a failure.
@@ -164,10 +187,10 @@ impl<'a> Search<'a> {
         chosen
     }
 
-    /// Returns when the baseline ends: at the first fault, or else shortly before the failure.
+    /// Returns when the baseline ends: at the first fault, or else at the window. The first start always belongs to it.
     fn baseline_ns(&self) -> u64 {
         let first_ns = self.faults.iter().map(FaultSpan::asked_ns).filter(|ns| *ns <= self.until_ns).min();
-        first_ns.unwrap_or(self.from_ns)
+        first_ns.unwrap_or(self.from_ns.max(self.clients_ns.min(self.until_ns)))
     }
 
     fn add(&self, kind: &mut Kind<'a>, writer: Arc<str>, mut line: LogLine, baseline_ns: u64) {
@@ -386,7 +409,8 @@ fn says_the_same(one: &LogLine, other: &LogLine) -> bool {
     if reason == other_reason && reason.split(' ').count() >= SHARED_WORDS_MIN {
         return true;
     }
-    let (one, other) = (words(one), words(other));
+    let one = words(one);
+    let other = words(other);
     let fewest = one.len().min(other.len());
     one == other || (fewest >= SHARED_WORDS_MIN && 5 * one.intersection(&other).count() >= 4 * fewest)
 }

@@ -1,3 +1,5 @@
+//! Each contrast, on a log of two nodes.
+
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::FaultKind;
 
@@ -147,4 +149,20 @@ fn a_step_that_only_the_odd_node_repeated_is_found_before_the_faults() {
     assert_eq!(texts(&found), ["entering standby mode", "peer has a newer term"]);
     assert_eq!(found[0].repeats, Some(2));
     assert_eq!(texts(&Case::lost().clues(text)), ["peer has a newer term"]);
+}
+
+#[test]
+fn a_failure_that_the_audit_found_is_explained_by_what_only_its_restart_logged() {
+    let root = tempfile::tempdir().unwrap();
+    for (node, log) in
+        [("nodes/n1", "WARN no TLS\n"), ("crash-state/n1", "WARN no TLS\nthe log is too short\n")]
+    {
+        std::fs::create_dir_all(root.path().join(node)).unwrap();
+        std::fs::write(root.path().join(node).join("log"), log).unwrap();
+    }
+    let dir = RunDir::new(root.path().to_owned());
+    let subject = Subject::of_problems(&[Problem::new(ProblemKind::NotDurable, "a value is lost")], &dir);
+    let found = choose(&Diagnosis { until_ns: 2_000 * MS, ..Diagnosis::default() }, &dir, &subject, None);
+    assert_eq!(texts(&found), ["the log is too short"]);
+    assert_eq!(found[0].line.node.as_deref(), Some("crash-state/n1"));
 }
