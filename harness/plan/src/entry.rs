@@ -53,6 +53,11 @@ pub fn has_episodes(entries: &[Entry]) -> bool {
     entries.iter().any(|entry| entry.episode().is_some())
 }
 
+/// Returns the number of faults in a plan, as shrinking counts them. See [`Entry::fault_count`].
+pub fn fault_count(entries: &[Entry]) -> usize {
+    entries.iter().map(Entry::fault_count).sum()
+}
+
 /// Returns the kinds of the faults that a plan spells out.
 pub fn kinds_of(entries: &[Entry]) -> KindSet {
     entries.iter().flat_map(Entry::faults).map(|fault| fault.kind).collect()
@@ -195,24 +200,9 @@ impl Entry {
         self.episode().map_or(0, |episode| episode.sequence.walk.len())
     }
 
-    /// Returns the walks that lack a half, a quarter or an eighth of this one's steps. Any other entry has none.
-    pub fn shorter_walks(&self) -> Vec<Entry> {
-        let Some(episode) = self.episode() else { return Vec::new() };
-        let count = episode.sequence.walk.len();
-        let mut walks = Vec::new();
-        if count < 2 {
-            return walks;
-        }
-        for parts in [2, 4, 8] {
-            let size = count.div_ceil(parts);
-            for start in (0..count).step_by(size) {
-                let mut shorter = episode.clone();
-                shorter.sequence.walk.drain(start..count.min(start + size));
-                let for_ms = (self.for_ms * shorter.sequence.walk.len() as u64).div_ceil(count as u64);
-                walks.push(Entry { for_ms, item: Item::Episode(shorter), ..self.clone() });
-            }
-        }
-        walks
+    /// Returns the number of faults that it stands for: each step of a walk, and otherwise one.
+    pub fn fault_count(&self) -> usize {
+        self.walk_length().max(1)
     }
 }
 

@@ -47,7 +47,9 @@ use serde::{Deserialize, Serialize};
 pub use self::action_interval::ActionInterval;
 pub use self::conditions::{Conditions, LoadLevel, Variation};
 pub use self::definition::{Definition, can_attack, is_standard};
-pub use self::entry::{Entry, Item, KILL_POINT, PlannedEpisode, has_episodes, kinds_of, timed_families};
+pub use self::entry::{
+    Entry, Item, KILL_POINT, PlannedEpisode, fault_count, has_episodes, kinds_of, timed_families,
+};
 pub use self::event_trigger::{EventTrigger, Sequence, Source, Strike};
 pub use self::fault::Fault;
 pub use self::faults::admin::AdminChange;

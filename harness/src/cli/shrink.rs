@@ -12,7 +12,7 @@ use ordeal_lab::NetChoice;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
 use ordeal_plan::timing::repeated;
-use ordeal_plan::{Options, Schedule, has_episodes, seconds, timed_families};
+use ordeal_plan::{Options, Schedule, fault_count, has_episodes, seconds, timed_families};
 use ordeal_results::artifacts::require::Requirement;
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunState, Store};
@@ -336,7 +336,11 @@ impl Replayer<'_> {
         let load = load(schedule).filter(|own| Some(*own) != load(&self.original.schedule));
         let load =
             load.map(|(clients, keys)| format!(" (clients: {clients}, keys: {keys})")).unwrap_or_default();
-        format!("{}{rounds} in {}{load}", counted(count, noun), seconds(time_ms))
+        let steps = match fault_count(&schedule.entries) {
+            faults if faults > count => format!(" of {faults} steps"),
+            _ => String::new(),
+        };
+        format!("{}{steps}{rounds} in {}{load}", counted(count, noun), seconds(time_ms))
     }
 }
 
@@ -352,8 +356,8 @@ impl Oracle for Replayer<'_> {
     }
 
     fn keep(&mut self, best: &Schedule) {
-        let remark =
-            format!("{} of {} faults so far", best.entries.len(), self.original.schedule.entries.len());
+        let before = fault_count(&self.original.schedule.entries);
+        let remark = format!("{} of {before} faults so far", fault_count(&best.entries));
         if let Err(error) = self.run.write_shrunk(&with_original_paths(best, self.stored), &remark) {
             say(&explain(&error.into()));
         }

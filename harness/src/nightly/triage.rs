@@ -64,7 +64,7 @@ impl Recipe {
 
     /// The number of faults or episodes in the schedule.
     pub(super) fn faults(&self) -> Option<usize> {
-        Some(self.schedule()?.entries.len())
+        Some(ordeal_plan::fault_count(&self.schedule()?.entries))
     }
 
     /// The time that the schedule sets, or zero.

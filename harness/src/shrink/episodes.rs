@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use ordeal_plan::timing::round_ms;
-use ordeal_plan::{Entry, Schedule, TIME_MS_MIN};
+use ordeal_plan::{Entry, Schedule, TIME_MS_MIN, fault_count};
 
 use super::steps::close_gaps;
-use super::{FIRST_REPLAYS_MAX, Rate, Search};
+use super::{FIRST_REPLAYS_MAX, Rate, Search, faults};
 
 /// The time for which a candidate is repeated, unless the original run was shorter.
 const TIME_MS_MAX: u64 = 24_000;
@@ -31,8 +31,8 @@ const HIGH_PRIOR: f64 = 0.8;
 const STEPS_PER_EPISODE: f64 = 2.0;
 
 impl Search<'_> {
-    /// Returns the failure rate without each remaining episode, or `None` if nothing failed.
-    pub(super) fn reduce_episodes(&mut self, window_ms: (u64, u64)) -> Option<Vec<(Entry, Rate)>> {
+    /// Returns the failure rate without each remaining fault, or `None` if nothing failed.
+    pub(super) fn reduce_episodes(&mut self, window_ms: (u64, u64)) -> Option<Vec<Rate>> {
         let original = self.best.clone();
         let time_ms = self.time_ms().min(TIME_MS_MAX);
         let build = |episodes: &[Entry]| repeated(&original, episodes, time_ms);
@@ -47,14 +47,8 @@ impl Search<'_> {
             found = self.first_to_fail(&smaller, SMALLER_ROUNDS);
             tried.extend(smaller);
         }
-        // A walk has many steps, of which few matter.
-        while let Some(schedule) = self.first_to_fail(
-            &unique(with_shorter_walk(&self.best.entries).iter().map(|episodes| build(episodes))),
-            1,
-        ) {
-            tried.push(schedule.clone());
-            self.accept(schedule);
-        }
+        self.shorten_walks(&build);
+        tried.push(self.best.clone());
         tried.retain(|schedule| !schedule.entries.is_empty() || *schedule == self.best);
         tried.push(build(&Vec::from_iter(self.best.entries.iter().map(Entry::without_steps))));
         self.choose(&unique(tried.iter().cloned()), LOW_PRIOR);
@@ -65,10 +59,44 @@ impl Search<'_> {
         tried.extend(nearest.chunks(1).take(OTHERS_MAX).map(build).chain([self.best.clone()]));
         let before = self.best.clone();
         self.choose(&unique(tried.into_iter()), HIGH_PRIOR);
-        while self.best != before && self.trim() {}
-        let best = self.best.entries.clone();
-        let others = |at: usize| build(&[&best[..at], &best[at + 1..]].concat());
-        Some((0..best.len()).map(|at| (best[at].clone(), self.rate(&others(at)))).collect())
+        if self.best != before {
+            self.shorten_walks(&build);
+            while self.trim() {}
+        }
+        let best = &self.best.entries;
+        let others = |at: usize| build(&faults::without(best, &(at..at + 1)));
+        Some((0..fault_count(best)).map(|at| self.rate(&others(at))).collect())
+    }
+
+    /// Removes the steps of walks that the failure does not need, in halves at first and finally one by one.
+    fn shorten_walks(&mut self, build: &impl Fn(&[Entry]) -> Schedule) {
+        if self.best.entries.iter().all(|episode| episode.walk_length() < 2) {
+            return;
+        }
+        let mut size = fault_count(&self.best.entries);
+        while size > 1 {
+            size = size.div_ceil(2);
+            self.remove_ranges(size, 1, build);
+        }
+        // A replay may have passed by chance.
+        while self.remove_ranges(1, SMALLER_ROUNDS, build) {}
+    }
+
+    /// Tries the best schedule without each range of `size` faults, and returns whether any was not needed. It begins at
+    /// the end, where the steps after the failure are.
+    fn remove_ranges(&mut self, size: usize, rounds: u32, build: &impl Fn(&[Entry]) -> Schedule) -> bool {
+        let count = fault_count(&self.best.entries);
+        let mut starts = Vec::from_iter((0..count).step_by(size).rev());
+        loop {
+            let others = |start: &usize| build(&faults::without(&self.best.entries, &(*start..start + size)));
+            let candidates = Vec::from_iter(starts.iter().map(others));
+            let Some(found) = self.first_to_fail(&unique(candidates.iter().cloned()), rounds) else {
+                return fault_count(&self.best.entries) < count;
+            };
+            let position = candidates.iter().position(|candidate| *candidate == found);
+            starts.drain(..=position.expect("it is one of the candidates"));
+            self.accept(found);
+        }
     }
 
     /// Runs the candidates in turn until one fails, or each has had `rounds` replays.
@@ -211,19 +239,6 @@ fn subsets(episodes: &[Entry], failed_ms: Option<u64>) -> Vec<Vec<Entry>> {
     subsets
 }
 
-/// Returns the episodes once for each way to shorten one walk among them.
-fn with_shorter_walk(episodes: &[Entry]) -> Vec<Vec<Entry>> {
-    let mut candidates = Vec::new();
-    for (position, episode) in episodes.iter().enumerate() {
-        for shorter in episode.shorter_walks() {
-            let mut candidate = episodes.to_vec();
-            candidate[position] = shorter;
-            candidates.push(candidate);
-        }
-    }
-    candidates
-}
-
 /// Returns how much an episode adds to the length of a schedule.
 fn length_of(episode: &Entry) -> f64 {
     (episode.walk_length() as f64 / STEPS_PER_EPISODE).max(1.0)
@@ -279,7 +294,9 @@ mod tests {
     }
 
     /// Fails if n2 is restarted after n1 was paused.
-    struct TwoSteps;
+    struct TwoSteps {
+        window_ms: Option<(u64, u64)>,
+    }
 
     impl Oracle for TwoSteps {
         fn play(&mut self, schedule: &Schedule) -> Option<Trial> {
@@ -293,7 +310,7 @@ mod tests {
         fn keep(&mut self, _best: &Schedule) {}
 
         fn window_ms(&self) -> Option<(u64, u64)> {
-            Some((0, 1))
+            self.window_ms
         }
     }
 
@@ -303,8 +320,16 @@ mod tests {
         let text = format!(
             "set time 20s\n0 episode walk steps {filler} then pause n1 then {filler} then restart n2 then {filler} for 20"
         );
-        let shrunk = shrink(&text.parse().unwrap(), &mut TwoSteps).unwrap().schedule.to_string();
-        assert!(shrunk.contains("episode walk steps pause n1 then restart n2 seed"), "{shrunk}");
+        for window_ms in [Some((0, 1)), None] {
+            let shrunk = shrink(&text.parse().unwrap(), &mut TwoSteps { window_ms }).unwrap();
+            let schedule = shrunk.schedule.to_string();
+            assert!(schedule.contains("episode walk steps pause n1 then restart n2 seed"), "{schedule}");
+            let summary = shrunk.to_string();
+            assert!(
+                summary.starts_with("2 of 20 faults are needed\n  without `pause n1`, 0 of"),
+                "{summary}"
+            );
+        }
     }
 
     #[test]

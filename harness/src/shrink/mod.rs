@@ -2,17 +2,19 @@
 //!
 //! For timed faults, `steps` removes time, faults, clients and keys while the schedule still fails. An [`Oracle`] runs
 //! each candidate until [`Odds`] can decide whether it fails often or rarely. Episodes take too long for that, so
-//! `episodes` starts from those around the failure.
+//! `episodes` starts from those around the failure. Both treat each step of a walk as one of the `faults`.
 
 pub(crate) mod conditions;
 mod episodes;
+mod faults;
 mod odds;
 mod steps;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
-use ordeal_plan::{Entry, Options, Schedule, has_episodes, timed_families};
+use ordeal_plan::{Options, Schedule, fault_count, has_episodes, timed_families};
 
 pub(crate) use self::episodes::suspected_schedules;
 pub(crate) use self::odds::percent;
@@ -61,8 +63,8 @@ pub struct Shrunk {
     pub rate: Rate,
     /// The number of faults in the original schedule.
     pub faults_before: usize,
-    /// The failure rate without each remaining fault.
-    pub without: Vec<(Entry, Rate)>,
+    /// The text of each remaining fault, and the failure rate without it.
+    pub without: Vec<(String, Rate)>,
     /// The total number of replays.
     pub plays: u32,
     /// Whether the budget ran out before the search finished.
@@ -108,8 +110,8 @@ pub fn shrink(schedule: &Schedule, oracle: &mut dyn Oracle) -> Option<Shrunk> {
     let rate = search.rate(&search.best);
     Some(Shrunk {
         rate,
-        faults_before: schedule.entries.len(),
-        without,
+        faults_before: fault_count(&schedule.entries),
+        without: faults::names(&search.best.entries).into_iter().zip(without).collect(),
         plays: search.replays,
         cut_short: search.is_exhausted,
         schedule: search.best,
@@ -118,16 +120,16 @@ pub fn shrink(schedule: &Schedule, oracle: &mut dyn Oracle) -> Option<Shrunk> {
 
 impl Search<'_> {
     /// Reduces a schedule step by step, and returns the failure rate without each remaining fault.
-    fn reduce_timed(&mut self, window_ms: Option<(u64, u64)>) -> Option<Vec<(Entry, Rate)>> {
+    fn reduce_timed(&mut self, window_ms: Option<(u64, u64)>) -> Option<Vec<Rate>> {
         window_ms.into_iter().for_each(|window_ms| self.try_suspects(window_ms));
         self.measure_original()?;
         self.reduce();
         loop {
             let without = self.rates_without_each();
             // A fault may have become unnecessary since others were removed.
-            let redundant = without.iter().find(|(_, rate)| self.odds.decide(*rate) == Some(true));
-            let Some((fault, _)) = redundant else { return Some(without) };
-            let shorter = self.without(fault);
+            let redundant = without.iter().position(|rate| self.odds.decide(*rate) == Some(true));
+            let Some(position) = redundant else { return Some(without) };
+            let shorter = self.without(&(position..position + 1));
             self.accept(shorter);
         }
     }
@@ -175,9 +177,9 @@ impl Search<'_> {
     }
 
     /// Measures the failure rate without each remaining fault, spreading the replays evenly.
-    fn rates_without_each(&mut self) -> Vec<(Entry, Rate)> {
-        let faults = self.best.entries.clone();
-        let candidates: Vec<Schedule> = faults.iter().map(|fault| self.without(fault)).collect();
+    fn rates_without_each(&mut self) -> Vec<Rate> {
+        let positions = 0..fault_count(&self.best.entries);
+        let candidates = Vec::from_iter(positions.map(|position| self.without(&(position..position + 1))));
         for round in 1..=REPLAYS_WITHOUT {
             for candidate in &candidates {
                 let rate = self.rate(candidate);
@@ -187,13 +189,14 @@ impl Search<'_> {
                 }
             }
         }
-        let rates = candidates.iter().map(|candidate| self.rate(candidate));
-        faults.into_iter().zip(rates).collect()
+        candidates.iter().map(|candidate| self.rate(candidate)).collect()
     }
 
-    fn without(&self, fault: &Entry) -> Schedule {
+    /// Returns the best schedule without the faults at some positions.
+    fn without(&self, removed: &Range<usize>) -> Schedule {
         let mut schedule = self.best.clone();
-        schedule.entries.retain(|other| other != fault);
+        schedule.entries = faults::without(&schedule.entries, removed);
+        steps::close_gaps(&mut schedule);
         schedule
     }
 
@@ -246,7 +249,7 @@ impl Search<'_> {
 
 impl fmt::Display for Shrunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (remaining, all) = (self.schedule.entries.len(), self.faults_before);
+        let (remaining, all) = (fault_count(&self.schedule.entries), self.faults_before);
         match remaining {
             0 => write!(f, "no fault is needed")?,
             1 => write!(f, "1 of {all} faults is needed")?,
@@ -258,7 +261,7 @@ impl fmt::Display for Shrunk {
             write!(f, "; the budget ran out before the run was fully reduced")?;
         }
         for (fault, rate) in self.without.iter().filter(|(_, rate)| rate.plays > 0) {
-            write!(f, "\n  without `{}`, {} of {} replays fail", fault.item, rate.failed, rate.plays)?;
+            write!(f, "\n  without `{fault}`, {} of {} replays fail", rate.failed, rate.plays)?;
         }
         let Rate { failed, plays } = self.rate;
         write!(

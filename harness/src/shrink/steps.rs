@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ordeal_base::units::millis;
 use ordeal_plan::timing::round_ms;
-use ordeal_plan::{CLIENTS_PER_KEY_MAX, Options, Schedule, TIME_MS_MIN, has_episodes};
+use ordeal_plan::{CLIENTS_PER_KEY_MAX, Options, Schedule, TIME_MS_MIN, fault_count, has_episodes};
 
 use super::Search;
 
@@ -57,14 +57,11 @@ impl Search<'_> {
 
     /// Removes as many faults as possible, in halves at first and finally one by one.
     pub(super) fn remove_faults(&mut self) {
-        let mut size = self.best.entries.len();
+        let mut size = fault_count(&self.best.entries);
         while size > 0 {
             let mut kept = 0;
-            while kept < self.best.entries.len() && !self.is_exhausted {
-                let mut schedule = self.best.clone();
-                schedule.entries.drain(kept..(kept + size).min(schedule.entries.len()));
-                close_gaps(&mut schedule);
-                if !self.try_candidate(schedule) {
+            while kept < fault_count(&self.best.entries) && !self.is_exhausted {
+                if !self.try_candidate(self.without(&(kept..kept + size))) {
                     kept += size;
                 }
             }

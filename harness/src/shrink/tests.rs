@@ -1,7 +1,7 @@
 //! Tests that shrinking finds the necessary faults, using noisy oracles with known answers.
 
 use ordeal_base::rng::{Stream, generator};
-use ordeal_plan::{FaultKind, draw};
+use ordeal_plan::{Entry, FaultKind, draw};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
