@@ -37,6 +37,7 @@ mod run;
 mod sample;
 mod scope;
 mod script;
+pub mod shrunk;
 mod stopped;
 mod svg;
 pub mod table;

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use maud::{Markup, html};
 use ordeal_history::display::shell_word;
-use ordeal_results::artifacts::{RunDir, StoreError};
+use ordeal_results::artifacts::{RunDir, SHRUNK_RUN, StoreError};
 
 use super::markup::Text;
 
@@ -58,11 +58,15 @@ pub fn with_command(page: &str, command: &str) -> String {
     }
 }
 
-/// Makes the report of the run in `dir`, if it has one, name `destination` as the run's directory.
+/// Makes the report of the run in `dir`, if it has one, name `destination` as the run's directory. Its shrunk run
+/// moves along.
 ///
 /// # Errors
 /// If the report cannot be written.
 pub fn relocate(dir: &Path, destination: &Path) -> Result<(), StoreError> {
+    if dir.join(SHRUNK_RUN).symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
+        relocate(&dir.join(SHRUNK_RUN), &destination.join(SHRUNK_RUN))?;
+    }
     let run = RunDir::new(dir.to_owned());
     let Ok(page) = std::fs::read_to_string(run.report()) else { return Ok(()) };
     let changed = with_command(&page, &command(destination));

@@ -30,8 +30,8 @@ use crate::run::replay::applicable;
 
 The system is started once from a copy of the export, to check that it is complete.
 
-Run `ordeal shrink` or `ordeal replay` first: the export has the shrunk schedule, and the rate at which it failed. Secrets, \
-private files, home directories and the values of your environment variables are left out, and README.md says what a \
+Run `ordeal shrink` or `ordeal replay` first: the export then describes the shrunk run, and states the rate at which \
+it fails. Secrets, private files, home directories and the values of your environment variables are left out, and README.md says what a \
 reader must supply.
 
 Exit codes: 0 written, 3 the run is missing, damaged or did not fail, 2 the directory is not empty, 13 it cannot be \

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
-use ordeal_history::display::{Row, printable, shortened};
+use ordeal_history::display::{Row, printable, shell_word, shortened};
 use ordeal_history::{Budget, OpId};
 use ordeal_output::progress::say;
 use ordeal_plan::node_names::NodeNames;
@@ -134,6 +134,12 @@ fn print_run(args: &LogsArgs, run: &RunDir) -> CommandResult {
         Some(Around::Time(_)) | None => Vec::new(),
     };
     let printer = Printer::new(args, nodes, &added, names);
+    if let Some(shrunk) = run.shrunk_run() {
+        let path = shell_word(&shrunk.summary.dir);
+        say(&printable(&format!(
+            "note: these are the logs of the original run; `ordeal logs {path}` has those of the shrunk run"
+        )));
+    }
     if run.logged_nodes().is_empty() && !follows {
         say("warning: the run has no logs of nodes");
     } else if !run.has_log_times() && !follows {

@@ -10,9 +10,10 @@ use clap::Args;
 use ordeal_history::Budget;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
+use ordeal_output::progress::say;
 use ordeal_output::secrets;
 use ordeal_report::page::{file_page, html_around};
-use ordeal_report::{GENERATOR, repeat};
+use ordeal_report::{GENERATOR, repeat, shrunk};
 use ordeal_results::artifacts::{LATEST, RunDir, RunState, Store};
 use ordeal_results::verdict::{Concluded, RunFacts, conclude, packets_around, reload};
 
@@ -44,6 +45,9 @@ pub struct ReportArgs {
     /// Open the report in a browser
     #[arg(long)]
     open: bool,
+    /// Take the run itself, even if it has been shrunk
+    #[arg(long)]
+    original: bool,
     /// Regenerate the report even if it exists
     #[arg(long)]
     again: bool,
@@ -81,13 +85,22 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
             args.run
         )));
     }
-    let run = run?;
+    let original = run?;
+    let run = match original.shrunk_run() {
+        Some(shrunk) if !args.original => {
+            say("note: this is the report of the shrunk run; --original takes that of the run itself");
+            shrunk.dir
+        }
+        _ => original.clone(),
+    };
     if args.again || !run.report().exists() {
         make(&run, args.around).map_err(input_error)?;
     } else {
         // The run may have been moved. A report that cannot be changed can still be read.
         let _ = repeat::relocate(run.path(), run.path());
     }
+    // A report that was drawn again has lost its link. It can be read without one.
+    let _ = shrunk::link_reports(&original);
     present(args, &run.report())
 }
 

@@ -1,7 +1,6 @@
 //! `ordeal shrink`: reduces the schedule of a failing run to the faults that it needs.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -25,7 +24,7 @@ use super::{CommandResult, StoreArgs, input_error, set_up_error, time};
 use crate::run::pool::Pool;
 use crate::run::replay::{Replay, has, shown_ms, window_ms};
 use crate::shrink::conditions::{self, Candidate, UsualParameters};
-use crate::shrink::{Oracle, Rate, Shrunk, Trial, shrink};
+use crate::shrink::{FailingRuns, Oracle, Rate, Shrunk, Trial, shrink};
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]
@@ -36,7 +35,8 @@ use crate::shrink::{Oracle, Rate, Shrunk, Trial, shrink};
         allow more time, for a smaller schedule and more evidence\n\n\
         It starts with the faults just before the failure, and repeats them on one cluster. The best schedule so \
         far is always in the file `shrunk` in the run's directory, even after Ctrl-C. Run \
-        it with `ordeal run --schedule`. `ordeal replay --help` explains what counts as the same failure.\n\n\
+        it with `ordeal run --schedule`. A failing run of it is in `shrunk-run`, which `show`, `report` and `export` \
+        then describe. `ordeal replay --help` explains what counts as the same failure.\n\n\
         Exit codes: 0 the reduced schedule still fails, 11 the failure did not reproduce, 3 the run is missing, \
         did not fail, only missed --require-ops, or has no schedule, 130 interrupted.")]
 pub struct ShrinkArgs {
@@ -76,8 +76,7 @@ struct Replayer<'a> {
     run: &'a RunDir,
     /// The options of the run's own schedule.
     stored: &'a Options,
-    /// The last failing replay, which is the only one that is kept.
-    last_failed: Option<String>,
+    failing: FailingRuns<'a>,
     upcoming: Option<Vec<Schedule>>,
     /// The replays of each schedule, by its text.
     measured: BTreeMap<String, Reproduction>,
@@ -124,14 +123,14 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     say(&format!("looking for {} with {} replays at a time", original.failure(), pool.jobs));
     // The run's copy of the system file has the drawn values, so only the file itself knows the usual ones.
     let usual = usual_parameters(&stored);
-    let (last_failed, upcoming, measured, fatal_error) = Default::default();
+    let (upcoming, measured, fatal_error) = Default::default();
     let mut replayer = Replayer {
         original: &original,
         signature: args.signature.as_deref(),
         pool,
         run: &run,
         stored: &stored,
-        last_failed,
+        failing: FailingRuns::new(&run),
         upcoming,
         measured,
         until,
@@ -148,26 +147,30 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     if let Some(shrunk) = &mut shrunk {
         replayer.reduce_conditions(shrunk, &usual);
     }
-    let Replayer { pool, last_failed, measured, replay_count, contrast, fatal_error, .. } = replayer;
+    let Replayer { pool, mut failing, measured, replay_count, contrast, fatal_error, .. } = replayer;
     let interrupted = pool.is_interrupted().then_some(Cause::Interrupted.code());
     drop(pool);
-    remove_others(&replays, last_failed.as_deref());
+    let stored_best = shrunk.as_ref().map(|shrunk| {
+        let measured = measured.get(&shrunk.schedule.to_string()).copied().unwrap_or_default();
+        run.write_shrunk(&with_original_paths(&shrunk.schedule, &stored), &shrunk.to_string())?;
+        failing.set_best(&shrunk.schedule)?;
+        run.add_reproduction(&run.shrunk(), measured).map(|()| measured)
+    });
+    // A failure to remove them only wastes space.
+    let _ = std::fs::remove_dir_all(&replays);
     add_contrast(&run, &contrast);
-    if let Some(kept) = &last_failed {
-        add_contrast(&RunDir::new(kept.into()), &contrast);
+    if let Some(shrunk_run) = run.shrunk_run() {
+        add_contrast(&shrunk_run.dir, &contrast);
     }
     if let Some(error) = fatal_error.filter(|_| interrupted.is_none()) {
         return Err(set_up_error(error));
     }
-    let Some(shrunk) = shrunk else {
+    let (Some(shrunk), Some(measured)) = (shrunk, stored_best.transpose().map_err(set_up_error)?) else {
         let text = format!("none of {replay_count} replays reproduced {}\n", original.failure());
         return print(&text, interrupted.unwrap_or(Cause::Undecided.code()));
     };
-    let measured = measured.get(&shrunk.schedule.to_string()).copied().unwrap_or_default();
+    say("`ordeal show`, `report` and `export` now describe the shrunk run");
     let schedule = with_original_paths(&shrunk.schedule, &stored);
-    run.write_shrunk(&schedule, &shrunk.to_string())
-        .and_then(|()| run.add_reproduction(&run.shrunk(), measured))
-        .map_err(set_up_error)?;
     let command = command(&run.shrunk().display().to_string(), original.requirements(&shrunk.schedule));
     let schedule = run.names().annotate(&schedule.to_string());
     let per_minute = measured.per_minute();
@@ -190,14 +193,6 @@ fn with_original_paths(replayed: &Schedule, stored: &Options) -> Schedule {
     schedule.options.upgrade_from.clone_from(&stored.upgrade_from);
     schedule.options.stall_at.clone_from(&stored.stall_at);
     schedule
-}
-
-/// Removes the replays that were abandoned. A failure to do so only wastes space.
-fn remove_others(replays: &Path, kept: Option<&str>) {
-    let runs = Store::at(replays).runs().unwrap_or_default();
-    for run in runs.iter().filter(|run| kept.is_none_or(|kept| !Path::new(kept).ends_with(run.name()))) {
-        let _ = std::fs::remove_dir_all(run.path());
-    }
 }
 
 /// Returns the usual values of the parameters that the run may have drawn. Only a system file has any.
@@ -259,7 +254,7 @@ impl Replayer<'_> {
     fn has_time_for(&self, schedule: &Schedule) -> bool {
         let needed =
             if self.replay_count > 0 { schedule.options.time.unwrap_or_default() } else { Duration::ZERO };
-        let reserved = if self.last_failed.is_some() { self.reserved } else { Duration::ZERO };
+        let reserved = if self.failing.is_empty() { Duration::ZERO } else { self.reserved };
         Instant::now() + needed + reserved < self.until && !self.pool.is_interrupted()
     }
 
@@ -313,13 +308,24 @@ impl Replayer<'_> {
             "replay {number}: {what}: {end}, {} of {} so far; {left} s left",
             so_far.failed, so_far.replays
         ));
-        let obsolete =
-            if failed { self.last_failed.replace(summary.dir.clone()) } else { Some(summary.dir.clone()) };
-        if let Some(obsolete) = obsolete {
+        if failed {
+            self.failing.add(schedule, &result, self.is_overshadowed(&result))?;
+        } else {
             // A failure to remove it only wastes space.
-            let _ = std::fs::remove_dir_all(obsolete);
+            let _ = std::fs::remove_dir_all(dir.path());
         }
         Ok(Some(Trial { failed, at_ms }))
+    }
+
+    /// Returns whether a failing replay leads with another failure than the one that is looked for.
+    fn is_overshadowed(&self, result: &RunResult) -> bool {
+        match self.signature {
+            Some(signature) => !result.problems.first().is_some_and(|first| first.has_signature(signature)),
+            None => {
+                let kind = result.diagnosis.as_ref().and_then(|diagnosis| diagnosis.kinds.first());
+                kind != self.original.kind.as_ref()
+            }
+        }
     }
 
     /// Describes a schedule: `2 episodes, 3 rounds in 24.000 s`.
@@ -358,7 +364,8 @@ impl Oracle for Replayer<'_> {
     fn keep(&mut self, best: &Schedule) {
         let before = fault_count(&self.original.schedule.entries);
         let remark = format!("{} of {before} faults so far", fault_count(&best.entries));
-        if let Err(error) = self.run.write_shrunk(&with_original_paths(best, self.stored), &remark) {
+        let written = self.run.write_shrunk(&with_original_paths(best, self.stored), &remark);
+        if let Err(error) = written.and_then(|()| self.failing.set_best(best)) {
             say(&explain(&error.into()));
         }
         say(&format!("best so far: {}", self.describe(best)));

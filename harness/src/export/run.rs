@@ -9,7 +9,7 @@ use ordeal_output::problem::ProblemKind;
 use ordeal_plan::Schedule;
 use ordeal_report::diagnosis::data_rows;
 use ordeal_report::page::html_filtered;
-use ordeal_report::repeat;
+use ordeal_report::{repeat, shrunk};
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, named_incident};
 use ordeal_results::verdict::reload;
@@ -27,33 +27,44 @@ const CONTEXT_LINES: u64 = 3;
 /// The name of the schedule in an export.
 pub(crate) const SCHEDULE: &str = "schedule";
 
-/// A run, with the schedule that reproduces it best.
+/// A failure, with the schedule that reproduces it best and the run that describes it best.
 pub(crate) struct RunExport<'a> {
-    run: &'a RunDir,
+    original: &'a RunDir,
+    /// The shrunk run if there is one, and otherwise the original.
+    run: RunDir,
     result: RunResult,
     pub(crate) schedule: Schedule,
-    is_shrunk: bool,
     pub(crate) rate: Option<Reproduction>,
 }
 
 impl<'a> RunExport<'a> {
-    /// Takes the shrunk schedule if there is one.
-    pub(crate) fn of(run: &'a RunDir, result: RunResult) -> anyhow::Result<RunExport<'a>> {
-        let is_shrunk = run.shrunk().exists();
-        let path = if is_shrunk { run.shrunk() } else { run.schedule() };
+    /// Takes the shrunk schedule and the shrunk run, if the original has them.
+    pub(crate) fn of(original: &'a RunDir, result: RunResult) -> anyhow::Result<RunExport<'a>> {
+        let path = if original.shrunk().exists() { original.shrunk() } else { original.schedule() };
+        let result = original.shrunk_run().unwrap_or(result).diagnosed();
         Ok(RunExport {
-            run,
-            result: result.diagnosed(),
+            original,
+            run: result.dir.clone(),
+            result,
             schedule: Schedule::load(&path)?,
-            is_shrunk,
-            rate: run.read_reproduction(&path),
+            rate: original.read_reproduction(&path),
         })
+    }
+
+    fn has_shrunk_run(&self) -> bool {
+        self.run != *self.original
     }
 
     /// Fills an empty directory. `command` runs the schedule.
     pub(crate) fn write(self, out: &Path, command: &str, included: &[PathBuf]) -> anyhow::Result<Written> {
         let mut bundle = Bundle::of(self.run.path(), self.schedule.clone(), included)?;
-        let redactor = bundle.redactor(&[self.run.path(), &self.run.recorded_path()], "run");
+        let dirs = [
+            self.run.path(),
+            &self.run.recorded_path(),
+            self.original.path(),
+            &self.original.recorded_path(),
+        ];
+        let redactor = bundle.redactor(&dirs, "run");
         bundle.write(out, SCHEDULE, command, &redactor)?;
         let set_up = Trial::of(out, &bundle)?.set_up(&bundle);
 
@@ -70,13 +81,16 @@ impl<'a> RunExport<'a> {
         if self.run.history().exists() {
             copy_lines(&self.run.history(), &out.join("history.jsonl"), |line| redactor.history_line(line))?;
         }
-        let page = match self.run.history().exists() {
+        let mut page = match self.run.history().exists() {
             true => html_filtered(&reload(self.result.clone())?, &|line| redactor.log_line(&line)),
             // A nightly may have kept only the report.
             false => {
                 fs::read_to_string(self.run.report()).context("the run has neither a history nor a report")?
             }
         };
+        if self.has_shrunk_run() {
+            page = shrunk::standing_alone(&page, self.original);
+        }
         fs::write(
             out.join("report.html"),
             redactor.page(&repeat::with_command(&page, &format!("./{REPRODUCE}"))),
@@ -103,6 +117,9 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
         text(&expectation(export)),
         "## Seen".to_owned(),
     ];
+    if export.has_shrunk_run() {
+        blocks.push("This is the shrunk run: a failing run of the schedule below.".to_owned());
+    }
     for problem in problems {
         // A line that starts with the label cannot become a heading or a list.
         blocks.push(format!("Exit code {}: {}", problem.cause.code(), text(&problem.message)));
@@ -134,11 +151,11 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
         blocks.push(block(excerpts));
     }
     blocks.push("## Files".to_owned());
-    blocks.push(
+    blocks.push(format!(
         "`report.html` draws the operations, the faults and the logs, and needs no network. `logs.txt` has the logs of \
-         all nodes, and `history.jsonl` the operations. They and the times above are those of the original run."
-            .to_owned(),
-    );
+         all nodes, and `history.jsonl` the operations. They and the times above are those of the {} run.",
+        if export.has_shrunk_run() { "shrunk" } else { "original" }
+    ));
     if !export.run.read_diagnostics().is_empty() {
         blocks.push(
             "`diagnostics.txt` has what each node said about its state at the end of that run.".to_owned(),
@@ -166,10 +183,9 @@ fn expectation(export: &RunExport<'_>) -> String {
 }
 
 fn rate(export: &RunExport<'_>) -> String {
-    let origin = if export.is_shrunk {
-        "was shrunk from that of the original run"
-    } else {
-        "is that of the original run"
+    let origin = match export.original.reduction() {
+        Some(reduction) => format!("was {reduction}"),
+        None => "is that of the original run".to_owned(),
     };
     let repeats = if export.schedule.options.repeat == Some(true) {
         ", and repeats its faults until its time is over"

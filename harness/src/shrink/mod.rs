@@ -6,6 +6,7 @@
 
 pub(crate) mod conditions;
 mod episodes;
+mod failing_runs;
 mod faults;
 mod odds;
 mod steps;
@@ -17,6 +18,7 @@ use std::ops::Range;
 use ordeal_plan::{Options, Schedule, fault_count, has_episodes, timed_families};
 
 pub(crate) use self::episodes::suspected_schedules;
+pub(crate) use self::failing_runs::FailingRuns;
 pub(crate) use self::odds::percent;
 pub use self::odds::{Odds, Rate};
 

@@ -6,12 +6,15 @@ mod view;
 use std::time::Duration;
 
 use clap::Args;
+use ordeal_output::progress::say;
 use ordeal_plan::Plan;
 use ordeal_report::errors::ErrorCount;
 use ordeal_report::filter::Filter;
 use ordeal_report::listing::Listing;
 use ordeal_report::text;
-use ordeal_results::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, named_events, spans};
+use ordeal_results::artifacts::{
+    Event, LATEST, Operations, RunDir, RunResult, RunState, Store, named_events, spans,
+};
 use ordeal_results::verdict::workload::recorded;
 use ordeal_results::verdict::{metrics, window};
 use serde::Serialize;
@@ -68,6 +71,9 @@ pub struct ShowArgs {
     /// List at most N operations [default: 200; all with --json]
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
+    /// Show the run itself, even if it has been shrunk
+    #[arg(long)]
+    original: bool,
     /// Print JSON: one line, or one for each operation
     #[arg(long)]
     json: bool,
@@ -89,6 +95,15 @@ struct Unfinished<'a> {
     warnings: Vec<String>,
 }
 
+/// A finished run, as JSON.
+#[derive(Serialize)]
+struct Finished<T> {
+    #[serde(flatten)]
+    run: T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shrunk_run: Option<T>,
+}
+
 pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     let lists_operations = args.history.is_custom() || args.around.is_some() || args.filter.is_some();
     if let Some(test) = super::crash_test::stored(&args.history.store.store, &args.what) {
@@ -108,19 +123,33 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
         return night::show(&dir, args.json);
     }
     if args.failing || lists_operations || is_history(&args.what) {
-        let view = View::new(args, args.history.open(&args.what)?);
+        let view = View::new(args, args.history.open(&history_to_list(args))?);
         return if args.failing { view.counterexamples() } else { view.operations() };
     }
     let run = Store::at(&args.history.store.store).find(&args.what).map_err(input_error)?;
+    let (introduction, run) = match shrunk_run(args, &run) {
+        Some(shrunk) => (introduce_shrunk(&run), shrunk),
+        None => (format!("{}\n", run.name()), run),
+    };
     let plan = run.read_plan().map_err(input_error)?;
     let state = run.state().map_err(input_error)?;
     // A harness that was killed very early never created the file.
     let events = if run.events().exists() { run.read_events().map_err(input_error)? } else { Vec::new() };
     let state = match state {
-        RunState::Judged(result) if args.json => return print_json(&result.json(), 0),
+        RunState::Judged(result) if args.json => {
+            let shrunk = run.shrunk_run();
+            return print_json(
+                &Finished { run: result.json(), shrunk_run: shrunk.as_ref().map(RunResult::json) },
+                0,
+            );
+        }
         RunState::Judged(result) => {
-            let mut text =
-                format!("{}\n{}{}", head(&run, &plan, &events), errors(&run), text::result(&result));
+            let mut text = format!(
+                "{introduction}{}\n{}{}",
+                head(&run, &plan, &events),
+                errors(&run),
+                text::result(&result)
+            );
             if args.verbose {
                 text += &ordeal_report::diagnostics::text(&run, &std::convert::identity);
             }
@@ -144,7 +173,7 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     }
     let warnings: String = warnings.iter().map(|warning| format!("  warning      {warning}\n")).collect();
     let text = format!(
-        "{}\n{}  operations   {} completed, {} failed, {} unknown or open\n{warnings}{state}; `ordeal check {}` checks what was recorded\n",
+        "{introduction}{}\n{}  operations   {} completed, {} failed, {} unknown or open\n{warnings}{state}; `ordeal check {}` checks what was recorded\n",
         head(&run, &plan, &events),
         errors(&run),
         operations.completed,
@@ -155,11 +184,43 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     print(&text, 0)
 }
 
+/// Returns the shrunk run if it takes the place of `run`. JSON is always about the run that was named.
+fn shrunk_run(args: &ShowArgs, run: &RunDir) -> Option<RunDir> {
+    if args.original || args.json {
+        return None;
+    }
+    Some(run.shrunk_run()?.dir)
+}
+
+/// Returns the run or the file whose operations are listed.
+fn history_to_list(args: &ShowArgs) -> String {
+    if !is_history(&args.what)
+        && let Ok(run) = Store::at(&args.history.store.store).find(&args.what)
+        && let Some(shrunk) = shrunk_run(args, &run)
+    {
+        say("note: these are the operations of the shrunk run; --original shows those of the run itself");
+        return shrunk.path().display().to_string();
+    }
+    args.what.clone()
+}
+
+/// Returns the lines that come before the description of the shrunk run of `original`.
+fn introduce_shrunk(original: &RunDir) -> String {
+    let mut text = original.name();
+    if let Some(reduction) = original.reduction() {
+        text += &format!(", {reduction}");
+        for line in reduction.lines(original) {
+            text += &format!("\n  {line}");
+        }
+    }
+    text + "\nThis is the shrunk run; --original shows the run itself.\n"
+}
+
 fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
     let first = plan.to_string().lines().next().unwrap_or_default().to_owned();
     let names = run.names();
     let faults = text::faults(&spans(&named_events(&names, events)));
-    format!("{}\n{first}\n{faults}{}", run.name(), text::named_incidents(events, &names))
+    format!("{first}\n{faults}{}", text::named_incidents(events, &names))
 }
 
 /// The result of a run does not depend on its history, which may be gone or damaged.
