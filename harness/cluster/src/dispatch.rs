@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::observe::Release;
 use crate::processes::KILL_TIME_MAX;
-use crate::{Action, Cluster, Evidence, NotVerified, Unmet, Verification};
+use crate::{Action, Cluster, Evidence, NotVerified, Unmet};
 
 impl Cluster {
     /// Performs an action and verifies its effect. Actions on different nodes may overlap.
@@ -27,14 +27,11 @@ impl Cluster {
         {
             self.hub().release(*node, Release::Proceed);
         }
-        match self.dispatch(action) {
-            Ok((applied_ns, proof)) => {
-                Ok(Evidence { asked_ns, applied_ns, verified_ns: self.now_ns(), proof })
-            }
+        match self.dispatch(action, asked_ns) {
             Err(error) if !error.is::<Unmet>() && self.has_lost_victim(action) => {
                 Err(error.context(Unmet("the node has exited over an earlier fault")))
             }
-            Err(error) => Err(error),
+            result => result,
         }
     }
 
@@ -53,16 +50,16 @@ impl Cluster {
         remedies
     }
 
-    fn dispatch(&self, action: &Action) -> Verification {
+    fn dispatch(&self, action: &Action, asked_ns: u64) -> anyhow::Result<Evidence> {
         let processes = self.processes();
         let supervisor = self.supervisor();
         let membership = self.membership();
-        match action {
+        let (applied_ns, proof) = match action {
             Action::Kill { node } => processes.with_lock(*node, |process| processes.kill(process)),
             Action::Pause { node } => processes.with_lock(*node, |process| processes.pause(process)),
             Action::Resume { node } => processes.with_lock(*node, |process| processes.resume(process)),
             Action::LosePower { nodes, loss } => {
-                processes.lose_power(nodes, loss, |node| self.guests().kill(node))
+                return processes.lose_power(nodes, loss, asked_ns, |node| self.guests().kill(node));
             }
             Action::Start { node } => supervisor.start(*node),
             Action::StartAll { nodes } => supervisor.start_all(nodes),
@@ -104,7 +101,8 @@ impl Cluster {
             }
             Action::Leave { group } => membership.reconfigure(|admin, contact| admin.leave(contact, *group)),
             Action::Join { group } => membership.reconfigure(|admin, contact| admin.join(contact, *group)),
-        }
+        }?;
+        Ok(Evidence { asked_ns, applied_ns, verified_ns: self.now_ns(), proof, unsynced: Vec::new() })
     }
 
     /// Returns whether the node that a fault aims at has exited because of another fault.

@@ -241,6 +241,19 @@ pub struct Evidence {
     pub verified_ns: u64,
     /// The observation, such as `pid 4711 is gone (signal 9)`.
     pub proof: String,
+    /// For a power loss, the changes that each disk has lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsynced: Vec<Unsynced>,
+}
+
+/// The changes that a node had not synced, and that a power loss has undone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unsynced {
+    pub node: NodeId,
+    /// The first of them, such as `the rename of a to b`. Paths are relative to the data directory.
+    pub changes: Vec<String>,
+    /// The number of further ones.
+    pub omitted: usize,
 }
 
 /// An action that failed or whose effect could not be verified.

@@ -69,7 +69,7 @@ impl Network {
         let (applied_ns, proof) = self
             .change_impairments(before, after)
             .map_err(|error| NotVerified::from_error(action, &error))?;
-        Ok(Evidence { asked_ns, applied_ns, verified_ns: self.env.now_ns(), proof })
+        Ok(Evidence { asked_ns, applied_ns, verified_ns: self.env.now_ns(), proof, unsynced: Vec::new() })
     }
 
     /// Resets the open connections on these links, and returns the evidence.

@@ -12,7 +12,7 @@ use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::concurrently;
-use ordeal_lab::disk::Loss;
+use ordeal_lab::disk::{Loss, LossReport};
 
 use crate::disks::NodeDisks;
 use crate::environment::Environment;
@@ -22,10 +22,12 @@ use crate::observe::Release;
 use crate::per_node::PerNode;
 use crate::process::{Process, describe};
 use crate::tree::ProcessTree;
-use crate::{Crash, NodeState, Verification, describe_state, proof};
+use crate::{Crash, Evidence, NodeState, Unsynced, Verification, describe_state, proof};
 
 /// How long a node may take to exit after SIGKILL.
 pub(crate) const KILL_TIME_MAX: Duration = Duration::from_secs(5);
+/// The changes of each disk that the evidence of a power loss names.
+const UNSYNCED_CHANGES_MAX: usize = 20;
 
 /// The processes of the nodes, including spares. Only the [`Supervisor`](crate::Supervisor) starts them.
 pub struct Processes {
@@ -222,8 +224,9 @@ impl Processes {
         &self,
         nodes: &BTreeSet<NodeId>,
         loss: &Loss,
+        asked_ns: u64,
         release_disk: impl Fn(NodeId) + Sync,
-    ) -> Verification {
+    ) -> anyhow::Result<Evidence> {
         let processes = self.select(nodes)?;
         // Locking in id order cannot deadlock: all other holders of several locks use `try_lock`.
         let _guards: Vec<_> = processes.iter().map(|process| process.lock_actions()).collect();
@@ -237,23 +240,28 @@ impl Processes {
             NodeState::Down | NodeState::Crashed { .. } => Ok("it was down".to_owned()),
         })?;
         let applied = self.env.now_ns();
-        let lost = at_once(&processes, |process| {
+        let reports = at_once(&processes, |process| {
             let node = process.node();
             release_disk(node);
             // Each disk loses different data.
             let loss = Loss { seed: loss.seed.wrapping_add(u64::from(node.0)), ..*loss };
             self.disks.get(node)?.lose_power(&loss)
         })?;
-        self.disks.note_power_loss(&lost);
-        // The name of the fault already has a single node.
-        if let ([killed], [lost]) = (&killed[..], &lost[..]) {
-            return Ok((applied, format!("{killed}, {lost}")));
-        }
+        self.disks.note_power_loss(&Vec::from_iter(reports.iter().map(|report| report.amount)));
         let mut proofs = Vec::new();
-        for ((node, killed), lost) in nodes.iter().zip(killed).zip(lost) {
-            proofs.push(format!("{node}: {killed}, {lost}"));
+        let mut unsynced = Vec::new();
+        for ((&node, killed), LossReport { amount, mut changes }) in nodes.iter().zip(killed).zip(reports) {
+            // The name of the fault already has a single node.
+            let label = if nodes.len() > 1 { format!("{node}: ") } else { String::new() };
+            proofs.push(format!("{label}{killed}, {amount}"));
+            if !changes.is_empty() {
+                let omitted = changes.len().saturating_sub(UNSYNCED_CHANGES_MAX);
+                changes.truncate(UNSYNCED_CHANGES_MAX);
+                unsynced.push(Unsynced { node, changes, omitted });
+            }
         }
-        Ok((applied, proofs.join("; ")))
+        let proof = proofs.join("; ");
+        Ok(Evidence { asked_ns, applied_ns: applied, verified_ns: self.env.now_ns(), proof, unsynced })
     }
 
     pub(crate) fn select(&self, nodes: &BTreeSet<NodeId>) -> anyhow::Result<Vec<Arc<Process>>> {

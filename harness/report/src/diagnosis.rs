@@ -7,6 +7,7 @@ use ordeal_results::artifacts::{Diagnosis, Effect, Incident, LogLine, RareLine, 
 use ordeal_results::verdict::log_templates;
 
 use super::markup::{self, cell, sentence};
+use super::unsynced;
 
 /// The characters of a log line that are shown.
 const MESSAGE_CHARS: usize = 120;
@@ -33,6 +34,7 @@ pub fn rows(diagnosis: &Diagnosis, run: Option<&RunDir>) -> Vec<(String, String)
         diagnosis.incidents.iter().partition(|incident| diagnosis.is_suspect(incident));
     let label = if diagnosis.suspects_ns.len() > 1 { "suspects" } else { "suspect" };
     add(label, suspects.iter().map(|incident| shortened(&incident.line())).collect());
+    add(unsynced::LABEL, unsynced::timed_lines(diagnosis));
     let others = others.iter().map(|incident| shortened(&incident.line()));
     add("at the time", others.chain(omitted(diagnosis)).collect());
     let stalls = diagnosis.stalls.iter().map(|it| printable(&format!("{} {}", moment(it.at_ns), it.text())));
@@ -81,6 +83,9 @@ pub(super) fn lead_rows(diagnosis: &Diagnosis, is_cut: bool) -> Vec<(&'static st
             1 => rows.push(("suspect", printable(&list))),
             count => rows.push(("suspects", format!("any of {count} faults; `ordeal show` lists them"))),
         }
+    }
+    if let Some(line) = unsynced::first_line(diagnosis) {
+        rows.push((unsynced::LABEL, head(&line, LEAD_CHARS)));
     }
     for (rank, clue) in diagnosis.rare_lines.iter().take(LEADS_MAX).enumerate() {
         // Any restart logs new lines, so being new earns only the first place.
@@ -164,6 +169,11 @@ fn event_items(diagnosis: &Diagnosis) -> Markup {
             (timed_item(incident.at_ns, &moment(incident.at_ns), &format!("{}{mark}", incident.text)))
         }
         @if let Some(text) = omitted(diagnosis) { li.dim { (text) } }
+        @for loss in &diagnosis.unsynced {
+            @for line in unsynced::lines(loss) {
+                (timed_item(loss.at_ns, &moment(loss.at_ns), &format!("{}: {line}", unsynced::LABEL)))
+            }
+        }
         @for stall in &diagnosis.stalls {
             (timed_item(stall.at_ns, &moment(stall.at_ns), &format!("stalled {}", stall.text())))
         }

@@ -43,6 +43,7 @@ mod svg;
 pub mod table;
 pub mod text;
 mod timeline;
+pub mod unsynced;
 mod warnings;
 
 pub use self::entry::{call_text, result_text};

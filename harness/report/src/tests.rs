@@ -75,7 +75,13 @@ fn summary(verdict: RunVerdict, sentence: &str, anomalies: Vec<AnomalyRecord>) -
 fn began(fault: usize, kind: FaultKind, name: &str, at_ms: u64) -> [Event; 2] {
     let evidence = |ms: u64| {
         let ns = ms * 1_000_000;
-        vec![Evidence { asked_ns: ns, applied_ns: ns, verified_ns: ns, proof: EVIL.to_owned() }]
+        vec![Evidence {
+            asked_ns: ns,
+            applied_ns: ns,
+            verified_ns: ns,
+            proof: EVIL.to_owned(),
+            unsynced: Vec::new(),
+        }]
     };
     let name = name.to_owned();
     [

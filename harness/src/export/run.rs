@@ -9,7 +9,7 @@ use ordeal_output::problem::ProblemKind;
 use ordeal_plan::Schedule;
 use ordeal_report::diagnosis::data_rows;
 use ordeal_report::page::html_filtered;
-use ordeal_report::{repeat, shrunk};
+use ordeal_report::{repeat, shrunk, unsynced};
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, named_incident};
 use ordeal_results::verdict::reload;
@@ -131,6 +131,11 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
     );
     if !rows.is_empty() {
         blocks.extend(["The operations, by their ids in `history.jsonl`:".to_owned(), block(rows)]);
+    }
+    let undone = diagnosis.map(unsynced::timed_lines).unwrap_or_default();
+    if !undone.is_empty() {
+        blocks.push("A power loss undid these changes, which had not been synced:".to_owned());
+        blocks.push(block(undone));
     }
 
     blocks.push(instructions);

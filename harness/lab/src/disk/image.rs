@@ -152,7 +152,7 @@ impl Image {
     /// Returns a hash of what a program would see, without the times that it has not chosen.
     pub fn digest(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        for (path, ino) in self.walk() {
+        for (path, ino) in walk(&self.0) {
             let Ok(inode) = self.0.inode(ino) else { continue };
             let it = &inode.attributes;
             (path, it.mode, &it.extended, inode.links, it.has_chosen_time.then_some(it.modified))
@@ -169,16 +169,7 @@ impl Image {
 
     /// Returns the names of its files and unsynced pieces.
     pub fn namer(&self) -> Namer<'_> {
-        let mut paths = BTreeMap::from_iter(self.walk().into_iter().map(|(path, ino)| (ino, path)));
-        // A file whose name was removed but not synced has its last path.
-        for edit in self.0.journal.records.iter().rev().flat_map(|record| record.edits()) {
-            if let Some((old, dir)) = edit.old.zip(paths.get(&edit.dir)) {
-                let slash = if self.0.entries(old).is_ok() { "/" } else { "" };
-                let path = format!("{dir}{}{slash}", edit.name.display());
-                paths.entry(old).or_insert(path);
-            }
-        }
-        Namer { tree: &self.0, paths }
+        Namer::of(&self.0)
     }
 
     pub fn files(&self) -> Vec<File> {
@@ -186,7 +177,7 @@ impl Image {
             let blocks = self.0.file(ino).ok()?.blocks().nonzero().map(|(offset, _)| offset);
             Some(File { path, ino, blocks: blocks.collect() })
         };
-        self.walk().into_iter().filter_map(file).collect()
+        walk(&self.0).into_iter().filter_map(file).collect()
     }
 
     /// Reads up to `length` bytes of a file.
@@ -196,24 +187,24 @@ impl Image {
 
     /// Returns all paths, each directory before its entries.
     pub fn paths(&self) -> impl Iterator<Item = String> + use<> {
-        self.walk().into_iter().map(|(path, _)| path)
-    }
-
-    /// Lists all entries. The path of a directory ends with a slash, and that of the root is empty.
-    fn walk(&self) -> Vec<(String, u64)> {
-        let (mut all, mut next) = (vec![(String::new(), ROOT)], 0);
-        while let Some((dir, ino)) = all.get(next).cloned() {
-            next += 1;
-            for (name, &child) in self.0.entries(ino).into_iter().flatten() {
-                let slash = if self.0.entries(child).is_ok() { "/" } else { "" };
-                all.push((format!("{dir}{}{slash}", name.to_string_lossy()), child));
-            }
-        }
-        all
+        walk(&self.0).into_iter().map(|(path, _)| path)
     }
 }
 
-impl Namer<'_> {
+impl<'a> Namer<'a> {
+    pub(super) fn of(tree: &'a Tree) -> Namer<'a> {
+        let mut paths = BTreeMap::from_iter(walk(tree).into_iter().map(|(path, ino)| (ino, path)));
+        // A file whose name was removed but not synced has its last path.
+        for edit in tree.journal.records.iter().rev().flat_map(|record| record.edits()) {
+            if let Some((old, dir)) = edit.old.zip(paths.get(&edit.dir)) {
+                let slash = if tree.entries(old).is_ok() { "/" } else { "" };
+                let path = format!("{dir}{}{slash}", edit.name.display());
+                paths.entry(old).or_insert(path);
+            }
+        }
+        Namer { tree, paths }
+    }
+
     pub fn path(&self, ino: u64) -> &str {
         self.paths.get(&ino).map_or(UNNAMED, |path| if path.is_empty() { "./" } else { path })
     }
@@ -259,4 +250,17 @@ impl Namer<'_> {
             _ => format!("the new hole in {}", self.path(record.ino)),
         })
     }
+}
+
+/// Lists all entries. The path of a directory ends with a slash, and that of the root is empty.
+fn walk(tree: &Tree) -> Vec<(String, u64)> {
+    let (mut all, mut next) = (vec![(String::new(), ROOT)], 0);
+    while let Some((dir, ino)) = all.get(next).cloned() {
+        next += 1;
+        for (name, &child) in tree.entries(ino).into_iter().flatten() {
+            let slash = if tree.entries(child).is_ok() { "/" } else { "" };
+            all.push((format!("{dir}{}{slash}", name.to_string_lossy()), child));
+        }
+    }
+    all
 }

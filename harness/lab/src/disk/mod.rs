@@ -8,7 +8,7 @@
 //!
 //! [`Disk`] mounts one. `serve` turns the kernel's requests into the changes of `call`, and `state` applies them under
 //! the active faults and within the free `space`. `tree`, `inode` and `content` hold the data, `journal` tracks what is durable, and `power` and
-//! `ordered` decide what a power loss leaves. docs/disk-model.md has the rules. [`self_test`] is a self-test.
+//! `ordered` decide what a power loss leaves, and `undone` names what it took. docs/disk-model.md has the rules. [`self_test`] is a self-test.
 //!
 //! The page cache is the kernel's, so killing a process loses nothing. A power loss unmounts the file system,
 //! discards unsynced data and mounts it again.
@@ -37,6 +37,7 @@ mod serve;
 mod space;
 mod state;
 mod tree;
+mod undone;
 mod view;
 mod write_back;
 
@@ -118,6 +119,14 @@ pub enum Torn {
 }
 
 /// The outcome of a power loss.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LossReport {
+    pub amount: Lost,
+    /// The unsynced changes that it has undone, such as `the rename of a to b`, the most unexpected first.
+    pub changes: Vec<String>,
+}
+
+/// How much a power loss has taken.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lost {
     /// Unsynced bytes that were lost.

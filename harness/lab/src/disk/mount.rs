@@ -20,7 +20,7 @@ use super::outside::{Attempts, Notes};
 use super::serve::FuseDisk;
 use super::state::{Selector, Sink, State};
 use super::tree::Tree;
-use super::{DiskFault, DiskModel, DiskView, Loss, Lost};
+use super::{DiskFault, DiskModel, DiskView, Loss, LossReport};
 use crate::sandbox::command::{sandbox_command, stdout_of};
 use crate::seccomp::{Handler, Server};
 use crate::{Choice, LabKind, is_inside};
@@ -137,7 +137,7 @@ impl Disk {
     ///
     /// # Errors
     /// If the disk is in use or cannot be remounted.
-    pub fn lose_power(&self, loss: &Loss) -> anyhow::Result<Lost> {
+    pub fn lose_power(&self, loss: &Loss) -> anyhow::Result<LossReport> {
         self.unmount()?;
         let lost = self.device.state.locked().lose_power(loss);
         self.mount()?;

@@ -17,7 +17,7 @@ use super::ext4::Ext4Guarantees;
 use super::inode::Time;
 use super::marks::Tracker;
 use super::tree::Tree;
-use super::{DiskFault, DiskModel, Loss, Lost, space};
+use super::{DiskFault, DiskModel, Loss, LossReport, Piece, space, undone};
 
 /// The reported capacity.
 pub(super) const BYTES: usize = 1 << 40;
@@ -327,16 +327,24 @@ impl State {
         fails
     }
 
-    pub(super) fn lose_power(&mut self, loss: &Loss) -> Lost {
+    pub(super) fn lose_power(&mut self, loss: &Loss) -> LossReport {
         self.paths.clear();
         self.mappable.clear();
+        let before = self.tree.clone();
         let mut survives = self.tree.random_survivors(loss.keep_percent.into(), loss.seed);
-        let lost = self.tree.lose_power(loss.torn, &mut survives);
+        let mut kept_records = BTreeSet::new();
+        let lost = self.tree.lose_power(loss.torn, &mut |piece| {
+            let is_kept = survives(piece);
+            if is_kept && let Piece::Record { stamp } = piece {
+                kept_records.insert(stamp);
+            }
+            is_kept
+        });
         self.tracker.iter_mut().for_each(|tracker| tracker.settle_all(&self.tree));
         let guarantees = std::mem::take(&mut self.ext4);
         self.beyond_ext4 |=
             self.tree.model == DiskModel::Strict && guarantees.are_broken_by(lost, loss.keep_percent > 0);
-        lost
+        LossReport { amount: lost, changes: undone::changes(&before, &self.tree, &kept_records) }
     }
 }
 

@@ -35,9 +35,12 @@ pub struct Diagnosis {
     pub incidents: Vec<Incident>,
     /// The number of less important ones.
     pub incidents_omitted: usize,
-    /// When the faults began that the headline blames. With several, any of them may be the cause.
+    /// When the suspect faults began. With several, any of them may be the cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub suspects_ns: Vec<u64>,
+    /// The unsynced changes that the power losses among those faults have undone, the latest loss first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsynced: Vec<UnsyncedLoss>,
     /// The log lines that may explain the failure, one of each kind, the most telling first. Earlier releases stored
     /// them in the order of their times.
     pub rare_lines: Vec<RareLine>,
@@ -70,6 +73,18 @@ pub struct Observation {
     pub at_ns: u64,
     /// Its client, node, time and result.
     pub text: String,
+}
+
+/// The changes that one node had not synced when it lost power.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnsyncedLoss {
+    /// When the power loss began, in nanoseconds of the run.
+    pub at_ns: u64,
+    pub node: String,
+    /// The first of the changes, such as `the rename of a to b`. Paths are relative to the data directory.
+    pub changes: Vec<String>,
+    /// The number of further ones.
+    pub omitted: usize,
 }
 
 /// A log line that stands for its kind: the lines that differ from it only in their numbers and ids.
@@ -109,7 +124,7 @@ pub struct RunCounts {
 }
 
 impl Diagnosis {
-    /// Returns whether an incident is the start of a fault that the headline blames.
+    /// Returns whether an incident is the start of a suspect fault.
     pub fn is_suspect(&self, incident: &Incident) -> bool {
         matches!(incident.kind, IncidentKind::Crash | IncidentKind::Fault)
             && self.suspects_ns.contains(&incident.at_ns)

@@ -49,7 +49,13 @@ impl FaultLog<'_> {
     /// Returns the evidence of an action that was requested at `asked_ns` and has just taken effect.
     pub fn evidence(self, asked_ns: u64, proof: impl Into<String>) -> Evidence {
         let now_ns = (self.now_ns)();
-        Evidence { asked_ns, applied_ns: now_ns, verified_ns: now_ns, proof: proof.into() }
+        Evidence {
+            asked_ns,
+            applied_ns: now_ns,
+            verified_ns: now_ns,
+            proof: proof.into(),
+            unsynced: Vec::new(),
+        }
     }
 
     /// `done` is the fault's line in the stored schedule.

@@ -43,7 +43,7 @@ pub use self::coverage::{
     ActionCount, AuditCounts, CommandCounts, Coverage, EpisodeSpan, EventCount, StateCount, Weakness,
 };
 pub(crate) use self::diagnosis::DIAGNOSIS_VERSION;
-pub use self::diagnosis::{Diagnosis, Effect, Observation, RareLine, RunCounts};
+pub use self::diagnosis::{Diagnosis, Effect, Observation, RareLine, RunCounts, UnsyncedLoss};
 pub use self::events::{Event, EventLog, FaultSpan, read_events, spans};
 pub use self::fault_table::{FaultCell, FaultTable};
 pub use self::incidents::{Incident, IncidentKind};

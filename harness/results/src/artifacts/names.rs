@@ -115,6 +115,9 @@ pub fn named_diagnosis(names: &NodeNames, diagnosis: &Diagnosis) -> Diagnosis {
         observation.text = before_colon(names, &observation.text);
     }
     named.incidents = diagnosis.incidents.iter().map(|incident| named_incident(names, incident)).collect();
+    for loss in &mut named.unsynced {
+        loss.node = names.label_of(&loss.node);
+    }
     for stall in &mut named.stalls {
         stall.node = names.in_own_text(&stall.node);
     }

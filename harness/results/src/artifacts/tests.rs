@@ -94,6 +94,7 @@ fn events_round_trip_and_a_torn_line_is_ignored() {
             applied_ns: at_ns + 1,
             verified_ns: at_ns + 2,
             proof: "seen".into(),
+            unsynced: Vec::new(),
         }]
     };
     let events = vec![
@@ -127,7 +128,13 @@ fn events_round_trip_and_a_torn_line_is_ignored() {
 #[test]
 fn spans_know_when_a_fault_was_active() {
     let evidence = |applied_ns| {
-        vec![Evidence { asked_ns: 5, applied_ns, verified_ns: applied_ns + 2, proof: "seen".into() }]
+        vec![Evidence {
+            asked_ns: 5,
+            applied_ns,
+            verified_ns: applied_ns + 2,
+            proof: "seen".into(),
+            unsynced: Vec::new(),
+        }]
     };
     let began = |fault| Event::FaultBegan {
         fault,

@@ -146,6 +146,8 @@ fn add_kind(diagnosis: &mut Diagnosis, kind: &str) {
 fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, subject: &Subject) {
     let until_ns = diagnosis.until_ns;
     let from_ns = diagnosis.from_ns.min(until_ns.saturating_sub(WINDOW_NS_MIN));
+    let faults = spans(&dir.read_events().unwrap_or_default());
+    diagnosis.unsynced = super::unsynced::of_suspects(&faults, &diagnosis.suspects_ns);
     let mut incidents = dir.incidents();
     let is_named = |it: &Incident| diagnosis.is_suspect(it);
     incidents.retain(|it| {

@@ -173,7 +173,13 @@ pub(super) mod tests {
     pub(in crate::verdict) fn span(kind: FaultKind, name: &str, from_ms: u64, until_ms: u64) -> FaultSpan {
         let [began, undone] = [from_ms, until_ms].map(|ms| {
             let ns = ms * 1_000_000;
-            vec![Evidence { asked_ns: ns, applied_ns: ns, verified_ns: ns, proof: "seen".to_owned() }]
+            vec![Evidence {
+                asked_ns: ns,
+                applied_ns: ns,
+                verified_ns: ns,
+                proof: "seen".to_owned(),
+                unsynced: Vec::new(),
+            }]
         });
         FaultSpan { fault: 0, kind, name: name.to_owned(), links: [].into(), began, undone }
     }

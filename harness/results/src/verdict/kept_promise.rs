@@ -127,8 +127,13 @@ mod tests {
             operations: Vec::new(),
             at_ns,
         };
-        let evidence =
-            ordeal_cluster::Evidence { asked_ns: 50, applied_ns: 60, verified_ns: 70, proof: String::new() };
+        let evidence = ordeal_cluster::Evidence {
+            asked_ns: 50,
+            applied_ns: 60,
+            verified_ns: 70,
+            proof: String::new(),
+            unsynced: Vec::new(),
+        };
         let spans = [FaultSpan {
             fault: 0,
             kind: FaultKind::Kill,

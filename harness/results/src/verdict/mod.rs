@@ -36,6 +36,7 @@ pub mod speed;
 mod stalls;
 mod stop;
 mod trace;
+mod unsynced;
 mod untested;
 pub mod weak;
 pub mod workload;

@@ -260,12 +260,36 @@ fn the_strict_model_orders_nothing() {
 }
 
 #[test]
+fn a_power_loss_names_the_changes_that_it_undoes() {
+    for model in [Strict, Ext4] {
+        for (script, expected) in [
+            ("write f 100b bbb; fsync f", &[][..]),
+            ("write f 100b bbb; write f 8192b longer", &["the bytes 100..103, 8192..8198 of f"]),
+            ("truncate f 1", &["the truncation of f"]),
+            (
+                "create i; write i 0 i; remove f; rename g h; write h 1b x",
+                &["the rename of g to h", "the creation of i", "the removal of f", "the bytes 1..2 of h"],
+            ),
+        ] {
+            let mut state = disk(model);
+            run(&mut state, script).unwrap();
+            assert_eq!(state.lose_power(&Loss::ALL).changes, expected, "{model:?}: {script}");
+
+            let mut state = disk(model);
+            run(&mut state, script).unwrap();
+            let changes = state.lose_power(&Loss { keep_percent: 100, ..Loss::ALL }).changes;
+            assert!(changes.is_empty(), "{model:?}: {script}: all survived, but not {changes:?}");
+        }
+    }
+}
+
+#[test]
 fn a_power_loss_counts_what_it_takes_and_leaves_the_rest_durable() {
     let mut state = disk(Strict);
     run(&mut state, "write f 100b bbb; write f 8192b longer; rename g h; create i").unwrap();
-    assert_eq!(state.lose_power(&Loss::ALL), Lost { bytes: 2 * BLOCK, names: 3, ..Lost::default() });
+    assert_eq!(state.lose_power(&Loss::ALL).amount, Lost { bytes: 2 * BLOCK, names: 3, ..Lost::default() });
     assert_eq!(show(&state.tree, ROOT, ""), ["f=aa"]);
-    assert_eq!(state.lose_power(&Loss::ALL), Lost::default());
+    assert_eq!(state.lose_power(&Loss::ALL).amount, Lost::default());
     let file = ino(&state, "f");
     run(&mut state, "remove f; fsync .").unwrap();
     assert!(state.tree.file(file).is_err(), "a synced removal frees the file");
@@ -319,7 +343,7 @@ fn overwritten_sectors_survive_independently_and_whole() {
         for seed in 0..50 {
             let mut state = disk(model);
             run(&mut state, "write f 0 bb").unwrap();
-            let lost = state.lose_power(&Loss { keep_percent: 50, torn: Torn::Sector, seed });
+            let lost = state.lose_power(&Loss { keep_percent: 50, torn: Torn::Sector, seed }).amount;
             assert_eq!(lost.bytes + lost.bytes_kept, 2 * BLOCK);
             for sector in state.tree.file(ino(&state, "f")).unwrap().read(0, usize::MAX).chunks(512) {
                 assert!(sector.iter().all(|byte| *byte == sector[0]), "seed {seed}: a sector is torn");
@@ -386,7 +410,7 @@ fn plain_files_keep_holes_links_sockets_and_attributes() {
             && metadata("f").blocks() < 100
     );
     let mut copy = State::new(Tree::load(dir.path(), Strict).unwrap());
-    assert_eq!(copy.lose_power(&Loss::ALL), Lost::default(), "loaded files are durable");
+    assert_eq!(copy.lose_power(&Loss::ALL).amount, Lost::default(), "loaded files are durable");
     assert_eq!(ino(&copy, "f"), ino(&copy, "d/hard"));
     for path in ["f", "d", "soft", "s"] {
         let [before, after] = [&state, &copy].map(|state| {

@@ -89,7 +89,15 @@ mod tests {
             }
         };
         let history = History { operations: (0..1_000).map(operation).collect() };
-        let at = |ns| vec![Evidence { asked_ns: ns, applied_ns: ns, verified_ns: ns, proof: String::new() }];
+        let at = |ns| {
+            vec![Evidence {
+                asked_ns: ns,
+                applied_ns: ns,
+                verified_ns: ns,
+                proof: String::new(),
+                unsynced: Vec::new(),
+            }]
+        };
         let events = [
             Event::FaultBegan {
                 fault: 0,

@@ -59,7 +59,13 @@ impl Builder {
     fn measure_all(self, faults: &[(u64, Option<u64>)]) -> Vec<FaultUnavailability> {
         let evidence = |ms: u64| {
             let ns = ms * MS;
-            vec![Evidence { asked_ns: ns, applied_ns: ns, verified_ns: ns, proof: "seen".to_owned() }]
+            vec![Evidence {
+                asked_ns: ns,
+                applied_ns: ns,
+                verified_ns: ns,
+                proof: "seen".to_owned(),
+                unsynced: Vec::new(),
+            }]
         };
         let span = |(fault, &(from_ms, until_ms)): (usize, &(u64, Option<u64>))| FaultSpan {
             fault,

@@ -105,7 +105,13 @@ impl FaultTarget for FakeCluster {
         if !done {
             return refuse("invalid in this state");
         }
-        Ok(Evidence { asked_ns: 1, applied_ns: 2, verified_ns: 3, proof: "seen".to_owned() })
+        Ok(Evidence {
+            asked_ns: 1,
+            applied_ns: 2,
+            verified_ns: 3,
+            proof: "seen".to_owned(),
+            unsynced: Vec::new(),
+        })
     }
 
     fn states(&self) -> BTreeMap<NodeId, NodeState> {

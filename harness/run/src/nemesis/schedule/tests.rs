@@ -144,7 +144,7 @@ impl FaultTarget for FakeTarget {
 }
 
 fn evidence() -> Evidence {
-    Evidence { asked_ns: 1, applied_ns: 2, verified_ns: 3, proof: "seen".to_owned() }
+    Evidence { asked_ns: 1, applied_ns: 2, verified_ns: 3, proof: "seen".to_owned(), unsynced: Vec::new() }
 }
 
 fn plan(seed: u64, nodes: u32) -> Plan {
