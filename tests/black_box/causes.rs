@@ -209,6 +209,50 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
 
 #[test]
 #[ignore = "long"]
+fn every_place_describes_the_shrunk_run_and_names_what_its_power_loss_undid() {
+    let Some(example) = example("args = parser.parse_args()") else { return };
+    let settings = "set system system.toml\nset set fsync=off\nset workload append\nset nodes 1\nset time 2s";
+    example.write("faults", &format!("{settings}\n0.5 on answer 20: power n1 for 0.2\n"));
+    let brief = example.run("run --schedule faults --vary none").exits(10).stdout;
+    assert!(brief.contains("not synced   n1 lost the "), "{brief}");
+    // The first replay runs whatever the budget.
+    example.run("shrink latest --budget 1s --jobs 1").exits(0);
+
+    // The shrunk run moves with the original.
+    let root = example.0.path();
+    fs::rename(root.join("ordeal-runs/latest").canonicalize().unwrap(), root.join("moved")).unwrap();
+    let original = example.json("show moved", 0);
+    let shrunk = &original["shrunk_run"];
+    assert_ne!(original["run"], shrunk["run"]);
+    let written = |run: &Value| run["diagnosis"]["observations"][0]["text"].as_str().unwrap().to_owned();
+    let change = shrunk["diagnosis"]["unsynced"][0]["changes"][0].as_str().unwrap();
+    assert!(change.ends_with(" of log"), "{change}");
+
+    let shown = example.run("show moved").exits(0).stdout;
+    for part in ["shrunk from 1 fault to 1", "moved/shrunk-run", &written(shrunk), change] {
+        assert!(shown.contains(part), "{part}: {shown}");
+    }
+    let shown = example.run("show moved --original").exits(0).stdout;
+    assert!(shown.contains(&written(&original)) && !shown.contains("shrunk"), "{shown}");
+    example.run("show moved --failing").exits(0).stderr_has("shrunk run");
+
+    assert!(example.run("report moved").exits(0).stdout.ends_with("moved/shrunk-run/report.html\n"));
+    example.run("report moved --original --again").exits(0);
+    assert_eq!(example.read("moved/report.html").matches("href=\"shrunk-run/report.html\"").count(), 1);
+
+    example.run("export moved -o bug").exits(0);
+    assert_eq!(
+        example.read("bug/history.jsonl").lines().last(),
+        example.read("moved/shrunk-run/history.jsonl").lines().last()
+    );
+    for file in ["moved/shrunk-run/report.html", "bug/report.html", "bug/README.md"] {
+        let text = example.read(file);
+        assert!(text.contains("This is the shrunk run") && text.contains(change), "{file}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
 fn slow_a_node_that_prints_a_gigabyte_costs_little_memory_and_disk() {
     test_support::cluster_slots(2);
     let flood = "import sys\nfor _ in range(1 << 16): sys.stdout.buffer.write(b'<\\x1b\\xff' + b'x' * 16380 + b'\\n')";

@@ -70,22 +70,24 @@ pub fn data_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
     rows.into_iter().map(|(label, value)| (label, printable(&value))).collect()
 }
 
-/// Returns the rows that lead to the cause, for the default summary: the suspect faults if the headline `is_cut`
-/// before it could name them, and the best log lines.
+/// Returns the rows that lead to the cause, for the default summary: the suspect faults unless the headline names
+/// them, what a power loss undid, and the best log lines.
 pub(super) fn lead_rows(diagnosis: &Diagnosis, is_cut: bool) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
-    if is_cut {
+    // Only the headline of an anomaly ends with its faults.
+    if is_cut || diagnosis.counts.is_empty() {
         let suspects = diagnosis.incidents.iter().filter(|incident| diagnosis.is_suspect(incident));
         let list =
             Vec::from_iter(suspects.map(|it| format!("{} at {}", it.text, moment(it.at_ns)))).join(", ");
         match diagnosis.suspects_ns.len() {
             0 => {}
             1 => rows.push(("suspect", printable(&list))),
+            _ if list.chars().count() <= LEAD_CHARS => rows.push(("suspects", printable(&list))),
             count => rows.push(("suspects", format!("any of {count} faults; `ordeal show` lists them"))),
         }
     }
-    if let Some(line) = unsynced::first_line(diagnosis) {
-        rows.push((unsynced::LABEL, head(&line, LEAD_CHARS)));
+    if let Some(line) = unsynced::first_line(diagnosis, LEAD_CHARS) {
+        rows.push((unsynced::LABEL, line));
     }
     for (rank, clue) in diagnosis.rare_lines.iter().take(LEADS_MAX).enumerate() {
         // Any restart logs new lines, so being new earns only the first place.

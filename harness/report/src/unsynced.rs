@@ -1,5 +1,6 @@
 //! Puts into words what the suspect power losses of a failure have undone.
 
+use ordeal_base::text::head;
 use ordeal_history::display::{moment, printable};
 use ordeal_results::artifacts::{Diagnosis, UnsyncedLoss};
 
@@ -29,9 +30,23 @@ pub fn timed_lines(diagnosis: &Diagnosis) -> Vec<String> {
     timed
 }
 
-/// Returns the first change and the number of the others, for the default summary.
-pub(super) fn first_line(diagnosis: &Diagnosis) -> Option<String> {
-    let first = lines(diagnosis.unsynced.first()?).into_iter().next()?;
+/// Returns the first change and the number of the others, for the default summary. If that is longer than `chars_max`, its
+/// paths lose their directories.
+pub(super) fn first_line(diagnosis: &Diagnosis, chars_max: usize) -> Option<String> {
+    let mut line = lines(diagnosis.unsynced.first()?).into_iter().next()?;
     let count: usize = diagnosis.unsynced.iter().map(|loss| loss.changes.len() + loss.omitted).sum();
-    Some(if count > 1 { format!("{first}, and {} more", count - 1) } else { first })
+    if count > 1 {
+        line += &format!(", and {} more", count - 1);
+    }
+    if line.chars().count() > chars_max {
+        line = Vec::from_iter(line.split(' ').map(without_directory)).join(" ");
+    }
+    Some(head(&line, chars_max))
+}
+
+fn without_directory(word: &str) -> String {
+    match word.trim_end_matches('/').rsplit_once('/') {
+        Some((_, name)) => format!("…/{name}"),
+        None => word.to_owned(),
+    }
 }

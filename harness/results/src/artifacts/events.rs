@@ -297,6 +297,16 @@ impl FaultSpan {
         silent > 0 && nodes.len() - silent < nodes.len() / 2 + 1
     }
 
+    /// Whether the fault hits `node` or its links. The log has a fault's nodes only in its name, and one that names none
+    /// may hit any.
+    pub(crate) fn hits(&self, node: NodeId) -> bool {
+        let words = self.name.split(|letter: char| !letter.is_ascii_alphanumeric());
+        let named = Vec::from_iter(words.filter_map(|word| word.strip_prefix('n')?.parse().ok().map(NodeId)));
+        named.is_empty()
+            || named.contains(&node)
+            || self.links.iter().any(|link| link.from == node || link.to == node)
+    }
+
     /// Whether the fault ends the processes of its nodes.
     pub fn stops_nodes(&self) -> bool {
         matches!(self.kind.category(), FaultKind::Kill | FaultKind::Power | FaultKind::Damage)

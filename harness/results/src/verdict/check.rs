@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 
 use ordeal_base::node_id::NodeId;
 use ordeal_history::{Anomaly, AnomalyKind, History, OpId, Operation, Report, Verdict};
-use ordeal_plan::FaultKind;
 
 use super::fault_context::FaultContext;
 use super::interval::Interval;
@@ -100,14 +99,15 @@ pub(super) fn is_stale(kind: &str) -> bool {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Significance {
     is_worse: bool,
-    fault_rank: u8,
+    is_during_fault: bool,
     is_stale: bool,
     suspects: Reverse<usize>,
+    is_cut_off: bool,
 }
 
-/// Ranks data loss above staleness, then by fault: the replying node was cut off, a partition, any fault.
-/// Stale reads come by the thousand, and most show only ordinary replication lag. Of equal anomalies, the one with the
-/// fewest suspect faults points best at its cause.
+/// Ranks data loss above staleness. Stale reads come by the thousand, and those without a fault may show only ordinary
+/// replication lag. Of equal anomalies, the one with the fewest suspect faults points best at its cause, and then one
+/// whose node was cut off when it replied.
 fn significance(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> Significance {
     let is_stale = anomaly.kind == AnomalyKind::StaleRead;
     let is_old = is_stale || anomaly.kind == AnomalyKind::NonMonotonicRead;
@@ -116,20 +116,16 @@ fn significance(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> Si
     let culprit = culprit(anomaly, history);
     let from_ns = culprit.map_or(anomaly.at_ns, |operation| operation.invoked_ns);
     let node: Option<NodeId> = culprit.and_then(|operation| operation.node.as_ref()?.parse().ok());
-    let rank = |span: &FaultSpan| match span.kind.category() {
-        FaultKind::Partition if node.is_some_and(|node| span.cuts_off(node)) => 3,
-        FaultKind::Partition => 2,
-        _ => 1,
-    };
-    let active = spans.iter().filter(|span| span.in_force(from_ns, anomaly.at_ns));
+    let active = Vec::from_iter(spans.iter().filter(|span| span.in_force(from_ns, anomaly.at_ns)));
     let cited = anomaly.operations.iter().filter_map(|&id| history.operation(id));
     let first_ns = cited.map(|operation| operation.invoked_ns).min().unwrap_or(from_ns);
     let suspects = spans.iter().filter(|span| span.in_force(first_ns, anomaly.at_ns)).count();
     Significance {
         is_worse,
-        fault_rank: active.map(rank).max().unwrap_or(0),
+        is_during_fault: !active.is_empty(),
         is_stale,
         suspects: Reverse(suspects.max(1)),
+        is_cut_off: node.is_some_and(|node| active.iter().any(|span| span.cuts_off(node))),
     }
 }
 
@@ -152,6 +148,7 @@ pub fn full_stop(text: &str) -> String {
 mod tests {
     use ordeal_history::{Call, ClientId, Counts};
     use ordeal_lab::Shape;
+    use ordeal_plan::FaultKind;
 
     use super::*;
     use crate::verdict::fault_context::tests::span;

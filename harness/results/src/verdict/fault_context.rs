@@ -1,6 +1,7 @@
 //! Names the faults that may have caused an anomaly: those that were active in its [`Interval`].
 //!
-//! The order and the kinds of several faults do not tell which one did the damage, so none is then singled out.
+//! If only one node failed, they are narrowed to those that hit it. The order and the kinds of several faults do not tell
+//! which one did the damage, so none is singled out. That takes an experiment, which is shrinking.
 
 use ordeal_history::Operation;
 use ordeal_history::display::{call_name, moment};
@@ -11,8 +12,6 @@ use super::interval::Interval;
 use super::metrics::end_ns;
 use crate::artifacts::FaultSpan;
 
-/// As many as a diagnosis lists.
-const CANDIDATES_MAX: usize = 8;
 /// More faults than this are only counted, because a terminal would cut the list off.
 const LISTED_MAX: usize = 4;
 
@@ -31,29 +30,42 @@ impl FaultContext {
         if spans.is_empty() {
             return FaultContext::default();
         }
-        let Interval { from_ns, until_ns, period, .. } = interval;
-        let is_active = |span: &&FaultSpan| {
-            span.asked_ns() <= *until_ns && span.undone_ns().is_none_or(|undone_ns| undone_ns >= *from_ns)
-        };
-        let mut active = Vec::from_iter(spans.iter().filter(is_active));
+        let Interval { from_ns, node, period, .. } = interval;
+        let mut active = Vec::from_iter(spans.iter().filter(|span| is_active(span, interval)));
         active.sort_by_key(|span| span.asked_ns());
+        let mut place = String::new();
+        if let Some(node) = *node
+            && active.iter().any(|span| span.hits(node))
+            && !active.iter().all(|span| span.hits(node))
+        {
+            active.retain(|span| span.hits(node));
+            place = format!(" on {node}");
+        }
+        let count = active.len();
         let text = match active[..] {
             [] => return FaultContext::nearest(interval, spans),
             [span] => {
                 let preposition = if span.asked_ns() < *from_ns { "since" } else { "at" };
+                let start = moment(span.asked_ns());
+                format!("{period}, the only fault{place} was {}, {preposition} {start}", title(span))
+            }
+            _ if count <= LISTED_MAX => {
                 format!(
-                    "{period}, the only fault was {}, {preposition} {}",
-                    title(span),
-                    moment(span.asked_ns())
+                    "{period}, any of {count} faults{place} may be the cause: {}",
+                    list(&active, Some(interval))
                 )
             }
-            _ if active.len() <= LISTED_MAX => {
-                format!("{period}, any of {} faults may be the cause: {}", active.len(), list(&active))
+            _ => {
+                let example = match interval.missed {
+                    Some(_) if active[0].asked_ns() < *from_ns => {
+                        format!(", such as {}", list(&active[..1], Some(interval)))
+                    }
+                    _ => String::new(),
+                };
+                format!(
+                    "{period}, any of {count} faults{place} may be the cause{example}; `ordeal shrink` finds which"
+                )
             }
-            _ => format!(
-                "{period}, any of {} faults may be the cause; `ordeal shrink` finds which",
-                active.len()
-            ),
         };
         FaultContext {
             text: full_stop(&text),
@@ -66,33 +78,29 @@ impl FaultContext {
         let first = operations.iter().min_by_key(|it| it.invoked_ns);
         let last = operations.iter().max_by_key(|it| end_ns(it));
         let (Some(first), Some(last)) = (first, last) else { return FaultContext::default() };
-        let period = if first.id == last.id {
-            format!("during {}", name(first))
-        } else {
-            format!("from {} to {}", name(first), name(last))
-        };
-        FaultContext::within(&Interval::new(first.invoked_ns, end_ns(last), period), spans)
+        let interval = |period| Interval::new(first.invoked_ns, end_ns(last), period);
+        if first.id != last.id {
+            return FaultContext::within(&interval(format!("from {} to {}", name(first), name(last))), spans);
+        }
+        let node = first.node.as_ref().and_then(|node| node.parse().ok());
+        FaultContext::within(&Interval { node, ..interval(format!("during {}", name(first))) }, spans)
     }
 
-    /// Lists the faults that may have caused a failure which only a check after all of them shows. Their order says
-    /// nothing about that, so the most destructive ones are named.
+    /// Describes a failure that only a check after all faults shows.
     pub(super) fn of_final_check(spans: &[FaultSpan]) -> FaultContext {
-        let mut named = Vec::from_iter(spans);
-        named.sort_by_key(|span| destructiveness(span));
-        named.truncate(CANDIDATES_MAX);
-        named.sort_by_key(|span| span.asked_ns());
-        let mut list = list(&named);
-        if spans.len() > named.len() {
-            list += &format!(", and {} more", spans.len() - named.len());
-        }
-        let text = match spans.len() {
+        let all = Vec::from_iter(spans);
+        let text = match all.len() {
             0 => String::new(),
-            1 => format!("`ordeal shrink` shows whether the only fault is the cause: {list}."),
-            count => format!(
-                "Any of the {count} faults may be the cause, and `ordeal shrink` finds which: {list}."
-            ),
+            1 => format!("`ordeal shrink` shows whether the only fault is the cause: {}.", list(&all, None)),
+            count => {
+                let listed =
+                    if count <= LISTED_MAX { format!(": {}", list(&all, None)) } else { String::new() };
+                format!(
+                    "Any of the {count} faults may be the cause, and `ordeal shrink` finds which{listed}."
+                )
+            }
         };
-        FaultContext { text, starts_ns: named.into_iter().map(FaultSpan::asked_ns).collect() }
+        FaultContext { text, starts_ns: spans.iter().map(FaultSpan::asked_ns).collect() }
     }
 
     /// Returns a sentence, followed by those on the faults.
@@ -103,7 +111,7 @@ impl FaultContext {
     /// Describes an interval without faults. The effect of an earlier one may have been delayed, as that of a
     /// partition is until the old leader steps down.
     fn nearest(interval: &Interval, spans: &[FaultSpan]) -> FaultContext {
-        let Interval { from_ns, until_ns, deadline_ns, period } = interval;
+        let Interval { from_ns, until_ns, deadline_ns, node, period, .. } = interval;
         let earlier = spans.iter().filter(|span| span.asked_ns() <= *until_ns);
         let earlier = earlier.filter_map(|span| Some((span.undone_ns()?, span))).max_by_key(|(ns, _)| *ns);
         let later =
@@ -112,7 +120,7 @@ impl FaultContext {
         let is_nearer = |span: &FaultSpan| {
             earlier.is_none_or(|(ended_ns, _)| span.asked_ns() - until_ns < from_ns - ended_ns)
         };
-        let (sequel, named) = match (earlier, later) {
+        let (mut sequel, named) = match (earlier, later) {
             (_, Some(span)) if is_nearer(span) => {
                 (format!("; next came {}, at {}", title(span), moment(span.asked_ns())), Some(span))
             }
@@ -121,27 +129,40 @@ impl FaultContext {
             }
             (None, _) => (", or earlier".to_owned(), None),
         };
-        FaultContext {
-            text: format!("No fault was active {period}{sequel}."),
-            starts_ns: named.into_iter().map(FaultSpan::asked_ns).collect(),
+        let mut starts_ns = Vec::from_iter(named.map(FaultSpan::asked_ns));
+        if let Some(node) = *node
+            && named.is_some_and(|span| !span.hits(node))
+            && let Some(span) = spans.iter().rfind(|span| span.asked_ns() <= *until_ns && span.hits(node))
+        {
+            sequel += &format!("; the last on {node} was {}, at {}", title(span), moment(span.asked_ns()));
+            starts_ns.insert(0, span.asked_ns());
         }
+        FaultContext { text: format!("No fault was active {period}{sequel}."), starts_ns }
     }
 }
 
-fn list(spans: &[&FaultSpan]) -> String {
+/// A node that was started again misses operations until it is ready.
+pub(super) fn is_active(span: &FaultSpan, interval: &Interval) -> bool {
+    let ready_ns = span.undone.iter().map(|evidence| evidence.verified_ns).max();
+    let ended_ns = if span.stops_nodes() { ready_ns } else { span.undone_ns() };
+    span.asked_ns() <= interval.until_ns && ended_ns.is_none_or(|ended_ns| ended_ns >= interval.from_ns)
+}
+
+/// Lists faults, and marks those under which the missed operation of an interval ran.
+fn list(spans: &[&FaultSpan], interval: Option<&Interval>) -> String {
     let mut entries = Vec::new();
     for span in spans {
         // The name of a partition, such as `cut n1 | n2`, does not say what it is.
         let name = if span.kind.category() == FaultKind::Partition { title(span) } else { span.name.clone() };
-        entries.push(format!("{name} at {}", moment(span.asked_ns())));
+        let mut entry = format!("{name} at {}", moment(span.asked_ns()));
+        if let Some(Interval { from_ns, missed: Some(noun), .. }) = interval
+            && span.asked_ns() < *from_ns
+        {
+            entry += &format!(" (active at the {noun})");
+        }
+        entries.push(entry);
     }
     entries.join(", ")
-}
-
-/// Orders faults by how likely they are to cost data.
-fn destructiveness(span: &FaultSpan) -> usize {
-    let kinds = [FaultKind::Damage, FaultKind::Power, FaultKind::Kill, FaultKind::Disk, FaultKind::Partition];
-    kinds.iter().position(|kind| *kind == span.kind.category()).unwrap_or(kinds.len())
 }
 
 fn title(span: &FaultSpan) -> String {
@@ -165,6 +186,7 @@ fn name(operation: &Operation) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use ordeal_base::node_id::NodeId;
     use ordeal_cluster::Evidence;
     use ordeal_history::{Call, ClientId, OpId, Outcome};
 
@@ -185,13 +207,33 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_final_check_names_the_most_destructive_faults_in_order() {
-        let mut spans =
-            Vec::from_iter((1..10).map(|at| span(FaultKind::Pause, "pause n2", at * 1_000, 10_000)));
-        spans.push(span(FaultKind::Kill, "kill n1", 20_000, 21_000));
-        let FaultContext { text, starts_ns } = FaultContext::of_final_check(&spans);
-        assert_eq!(starts_ns, [1_u64, 2, 3, 4, 5, 6, 7, 20].map(|second| second * 1_000_000_000));
-        assert!(text.ends_with("kill n1 at 20.000 s, and 2 more."), "{text}");
+    fn the_failure_of_one_node_blames_the_faults_that_hit_it() {
+        let spans = [
+            span(FaultKind::Kill, "kill n3", 1_000, 2_000),
+            span(FaultKind::Pause, "pause n12", 3_000, 4_000),
+            span(FaultKind::Kill, "kill n1", 5_000, 6_000),
+            span(FaultKind::Packets, "packets on all links: delay=5ms", 8_000, 9_000),
+        ];
+        for (node, from_s, until_s, starts_s, end) in [
+            (1, 0, 7, &[5][..], "the only fault on n1 was the kill n1, at 5.000 s."),
+            (1, 0, 9, &[5, 8], "packets on all links: delay=5ms at 8.000 s."),
+            (2, 3, 7, &[3, 5], "any of 2 faults may be the cause: pause n12 at 3.000 s, kill n1 at 5.000 s."),
+            (3, 7, 7, &[1, 5], "had ended at 6.000 s; the last on n3 was the kill n3, at 1.000 s."),
+        ] {
+            let interval = Interval::new(from_s * 1_000_000_000, until_s * 1_000_000_000, "then".to_owned());
+            let FaultContext { text, starts_ns } =
+                FaultContext::within(&Interval { node: Some(NodeId(node)), ..interval }, &spans);
+            assert!(text.ends_with(end), "{text}");
+            assert_eq!(Vec::from_iter(starts_ns.iter().map(|ns| ns / 1_000_000_000)), starts_s, "{text}");
+        }
+    }
+
+    #[test]
+    fn of_many_suspects_the_one_under_which_the_missed_operation_ran_is_named() {
+        let spans = [1, 3, 4, 5, 6].map(|at| span(FaultKind::Kill, "kill n1", at * 1_000, at * 1_000 + 900));
+        let interval = Interval::new(1_500_000_000, u64::MAX, "then".to_owned());
+        let text = FaultContext::within(&Interval { missed: Some("removal"), ..interval }, &spans).text;
+        assert!(text.contains("such as kill n1 at 1.000 s (active at the removal);"), "{text}");
     }
 
     #[test]

@@ -264,7 +264,10 @@ pub(super) fn faults_of_transactions(
             let Some(trace) = Trace::of(history, earlier, later, final_from_ns).or_else(seen) else {
                 continue;
             };
-            let interval = if trace.is_bypassed || trace.seen_again.is_none() {
+            let final_misses = trace.finals.iter().filter(|(_, misses)| *misses).count();
+            let interval = if 0 < final_misses && final_misses < trace.finals.len() {
+                trace.on_lagging_replica().interval(Scope::Divergent)
+            } else if trace.is_bypassed || trace.seen_again.is_none() {
                 trace.without_stale_reads().interval(Scope::Lost)
             } else {
                 trace.interval(Scope::Stale)

@@ -25,6 +25,7 @@ pub mod log_templates;
 mod mentions;
 mod merge;
 mod metrics;
+mod node_failure;
 mod object_trace;
 pub mod occurrences;
 pub mod preview;

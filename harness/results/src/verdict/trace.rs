@@ -8,7 +8,7 @@ use ordeal_history::models::{OpResult, TxnOp};
 use ordeal_history::{Answer, Call, History, Operation};
 use rustc_hash::FxHashMap;
 
-use super::interval::{Bracket, Interval, Look, Scope};
+use super::interval::{Bracket, Interval, Look, Missed, Scope};
 use super::mentions::Subject;
 use crate::artifacts::Observation;
 
@@ -42,6 +42,8 @@ pub(super) struct Trace<'a> {
     pub(super) is_bypassed: bool,
     /// Every read that shows or misses it.
     looks: Vec<Look<'a, Access<'a>>>,
+    /// The acknowledged appends that began after it.
+    later_appends: Vec<Look<'a, Access<'a>>>,
 }
 
 impl<'a> Trace<'a> {
@@ -141,6 +143,7 @@ impl<'a> Trace<'a> {
         let last_miss = reads.iter().copied().rfind(misses).unwrap_or(first_miss);
         let mut looks = Vec::from_iter(showing.iter().map(|read| read.look(true)));
         looks.extend(reads.iter().copied().filter(misses).map(|read| read.look(false)));
+        let acknowledged = later.iter().filter(|append| append.operation.answered_ns().is_some());
         Some(Trace {
             write,
             last_seen: before.copied().max_by_key(Access::end_ns),
@@ -150,6 +153,7 @@ impl<'a> Trace<'a> {
             finals,
             is_bypassed: later.iter().any(|append| append.is_in(&last_miss)),
             looks,
+            later_appends: acknowledged.map(|append| append.look(true)).collect(),
         })
     }
 
@@ -169,10 +173,22 @@ impl<'a> Trace<'a> {
         Trace { last_seen, first_miss: first_miss.item, seen_again: None, ..self }
     }
 
-    /// Returns the time from the last sighting to the first miss.
+    /// Returns the time in which the write went missing.
     pub(super) fn interval(&self, scope: Scope) -> Interval {
         let bracket = Bracket::of(&self.looks, self.first_miss.look(false), scope);
-        bracket.interval(Some(self.write.look(true)), &self.looks, scope)
+        let mut missed = Missed { look: self.write.look(true), noun: "write", is_last: false };
+        if scope == Scope::Lost
+            && let Some((final_read, _)) = self.finals.iter().find(|(_, misses)| *misses)
+            && let Some(look) = Missed::last_of(
+                &self.later_appends,
+                bracket.first_miss,
+                |append| append.is_in(&bracket.first_miss.item),
+                |append| append.is_in(final_read),
+            )
+        {
+            missed = Missed { look, is_last: true, ..missed };
+        }
+        bracket.interval(Some(missed), &self.looks, scope)
     }
 
     /// Returns the key and the value, to look for them in the logs.

@@ -10,6 +10,8 @@ use super::RequestLog;
 use crate::artifacts::{Availability, Event, RunDir, SplitAvailability};
 use crate::verdict::histories;
 
+type WriteTest = Box<dyn Fn(&Operation) -> bool>;
+
 /// Returns `None` unless the run has both reads and writes. Commands are neither.
 pub(in crate::verdict) fn of_run(
     dir: &RunDir,
@@ -17,17 +19,22 @@ pub(in crate::verdict) fn of_run(
     events: &[Event],
     shards: u32,
 ) -> Option<SplitAvailability> {
+    split(history, events, shards, write_test(dir)?)
+}
+
+/// Returns the test for whether an operation of a run's history is a write. Commands have none.
+pub(in crate::verdict) fn write_test(dir: &RunDir) -> Option<WriteTest> {
     let recorded = histories::of_run(dir, &Budget::default()).ok()?.swap_remove(0);
     if recorded.record.workload == commands::WORKLOAD {
         return None;
     }
     if recorded.record.key_value {
-        return split(history, events, shards, is_key_value_write);
+        return Some(Box::new(is_key_value_write));
     }
     // The history has only times and outcomes.
     let operations = recorded.recording.operations().ok()?;
     let writes: HashSet<u64> = operations.iter().filter(|it| it.op.is_write()).map(|it| it.id).collect();
-    split(history, events, shards, |operation| writes.contains(&operation.id.0))
+    Some(Box::new(move |operation| writes.contains(&operation.id.0)))
 }
 
 fn is_key_value_write(operation: &Operation) -> bool {

@@ -1,10 +1,12 @@
 //! What the reads of a set or of a log show about one element.
 
+use std::collections::{HashMap, HashSet};
+
 use ordeal_system::op::Completion;
 use ordeal_workload::Operation;
 use serde_json::Value;
 
-use super::{Evidence, acknowledged_ns, look, result};
+use super::{Evidence, Look, Missed, acknowledged_ns, look, result};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Layout {
@@ -63,6 +65,36 @@ pub(super) fn follow<'a>(
     let known_ns = sightings.chain(write.and_then(acknowledged_ns)).min()?;
     looks.retain(|look| look.has_value || look.invoked_ns > known_ns);
     Some(Evidence { value: Some(element.value), write, looks, culprit })
+}
+
+/// Returns the last add of a set that was missed along with the add `write`, or the same for a removal.
+pub(super) fn last_missed<'a>(
+    write: &Operation,
+    first_miss: Look<'a>,
+    final_read: &Operation,
+    related: &[&'a Operation],
+) -> Option<Look<'a>> {
+    let is_removal = write.op.f == "remove";
+    let mut update_counts = HashMap::<&Value, usize>::new();
+    for update in related.iter().filter(|operation| !is_read(operation)) {
+        *update_counts.entry(&update.op.value).or_default() += 1;
+    }
+    // A read tells nothing about an update that another one may have reversed. A removal follows one add.
+    let own_count = if is_removal { 2 } else { 1 };
+    let mut later = Vec::new();
+    for update in related.iter().copied().filter(|it| it.op.f == write.op.f && it.id > write.id) {
+        if acknowledged_ns(update).is_some() && update_counts[&update.op.value] == own_count {
+            later.push(look(update, true));
+        }
+    }
+    let in_first_miss: HashSet<&Value> = elements(Layout::Set, first_miss.item).map(|it| it.value).collect();
+    let in_final_read: HashSet<&Value> = elements(Layout::Set, final_read).map(|it| it.value).collect();
+    Missed::last_of(
+        &later,
+        first_miss,
+        |update| in_first_miss.contains(&update.op.value) != is_removal,
+        |update| in_final_read.contains(&update.op.value) != is_removal,
+    )
 }
 
 fn is_read(operation: &Operation) -> bool {

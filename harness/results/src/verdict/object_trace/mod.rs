@@ -17,7 +17,7 @@ use ordeal_workload::Operation;
 use serde_json::Value;
 
 use super::check::DIVERGENT;
-use super::interval::{Bracket, Interval, Scope};
+use super::interval::{Bracket, Interval, Missed, Scope};
 use super::mentions::Subject;
 use crate::artifacts::Observation;
 
@@ -46,15 +46,15 @@ struct Evidence<'a> {
 }
 
 impl ObjectTrace {
-    /// Returns `None` if the violation is not about a value that a read lacks.
+    /// Returns `None` if the violation is about neither a value that a read lacks nor a single read.
     pub(super) fn of(model: &ModelKind, violation: &Violation, all: &[Operation]) -> Option<ObjectTrace> {
-        let scope = match violation.kind {
+        let mut scope = match violation.kind {
             "lost element" | "lost message" | "lost add" | "wrong final value" | "resurrected element" => {
                 Scope::Lost
             }
             DIVERGENT => Scope::Divergent,
             "stale read" | "nonmonotonic read" | "missed own write" | "skipped message" => Scope::Stale,
-            _ => return None,
+            _ => return ObjectTrace::of_wrong_read(&violation.operations, all),
         };
         let cited = cited(&violation.operations, all);
         let key = &cited.first()?.op.key;
@@ -66,8 +66,21 @@ impl ObjectTrace {
             ModelKind::CounterBounds | ModelKind::PnCounter => counter::follow(&cited, &related),
             _ => None,
         }?;
+        if scope == Scope::Lost {
+            scope = Scope::of_loss(&looks, look(culprit, false));
+        }
         let bracket = Bracket::of(&looks, look(culprit, false), scope);
-        let interval = bracket.interval(write.map(|write| look(write, true)), &looks, scope);
+        let noun = if write.is_some_and(|write| write.op.f == "remove") { "removal" } else { "write" };
+        let mut missed = write.map(|write| Missed { look: look(write, true), noun, is_last: false });
+        if matches!(model, ModelKind::SetFull | ModelKind::GSet)
+            && scope == Scope::Lost
+            && culprit.is_final
+            && let Some(write) = write
+            && let Some(look) = elements::last_missed(write, bracket.first_miss, culprit, &related)
+        {
+            missed = Some(Missed { look, noun, is_last: true });
+        }
+        let interval = bracket.interval(missed, &looks, scope);
 
         let miss = bracket.first_miss.item;
         let last_seen = bracket.last_seen.map(|look| look.item);
@@ -83,6 +96,34 @@ impl ObjectTrace {
         let window_ns = (write.map_or(interval.from_ns, |write| write.invoked_ns), interval.until_ns);
         let subject = Subject::new(word(key), value.and_then(word), miss.node.as_deref());
         Some(ObjectTrace { interval, observations, window_ns, subject })
+    }
+
+    /// Describes a read that is wrong by itself, such as one with a duplicate. A checker cites the first of its kind, so
+    /// the damage came after the same node last read the object.
+    fn of_wrong_read(ids: &[u64], all: &[Operation]) -> Option<ObjectTrace> {
+        let [read] = cited(ids, all)[..] else { return None };
+        if read.op.is_write() {
+            return None;
+        }
+        let until_ns = acknowledged_ns(read)?;
+        let is_same =
+            |it: &&Operation| it.op.f == read.op.f && it.op.key == read.op.key && it.node == read.node;
+        let earlier = all.iter().filter(is_same).filter_map(acknowledged_ns);
+        let from_ns = earlier.filter(|ended_ns| *ended_ns < read.invoked_ns).max();
+        let end = format!("{} #{} ({})", read.op.f, read.id, moment(until_ns));
+        let period = match from_ns {
+            Some(from_ns) => {
+                format!("between its node's previous {} ({}) and {end}", read.op.f, moment(from_ns))
+            }
+            None => format!("before {end}"),
+        };
+        let node = read.node.as_ref().and_then(|node| node.parse().ok());
+        Some(ObjectTrace {
+            interval: Interval { node, ..Interval::new(from_ns.unwrap_or(0), until_ns, period) },
+            observations: Vec::new(),
+            window_ns: (read.invoked_ns, until_ns),
+            subject: subject(ids, all),
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use super::ObjectTrace;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Each step is `NODE FUNCTION ARGUMENT RESULT`, with the last two in JSON. Step `i` runs at second `i`.
+/// Each step is `NODE FUNCTION ARGUMENT RESULT`, with the last two in JSON, and may end with `final`. Step `i` runs at second `i`.
 fn operations(steps: &str) -> Vec<Operation> {
     let operation = |(id, step): (u64, &str)| {
         let words = Vec::from_iter(step.split_whitespace());
@@ -23,7 +23,7 @@ fn operations(steps: &str) -> Vec<Operation> {
             invoked_ns: id * SECOND_NS,
             returned_ns: Some(id * SECOND_NS + 1),
             node: Some(words[0].to_owned()),
-            is_final: false,
+            is_final: words.get(4) == Some(&"final"),
             is_error_expected: false,
             is_echo: false,
         }
@@ -49,11 +49,34 @@ fn an_element_of_a_set_is_followed_to_the_start_of_its_last_series_of_misses() {
         ("nonmonotonic read", &[5, 2], lagging, Some((2, 4))),
         ("stale read", &[1, 0], lagging, Some((0, 1))),
         ("resurrected element", &[4, 1], removed, Some((2, 3))),
-        ("phantom element", &[2], lagging, None),
+        ("phantom element", &[4], lagging, Some((2, 4))),
+        ("incomparable reads", &[4, 3], lagging, None),
         ("lost element", &[99], lagging, None),
     ] {
         assert_eq!(bracket(&ModelKind::SetFull, kind, cited, steps), expected, "{kind}");
     }
+}
+
+#[test]
+fn a_sighting_on_another_node_does_not_clear_the_faults_during_a_removal() {
+    let start = "n1 add 7 7; n1 remove 7 7; n1 read null []; n2 read null [7]; n1 read null []";
+    let kind = "resurrected element";
+    let skipped = format!("{start}; n2 read null [7] final");
+    assert_eq!(bracket(&ModelKind::SetFull, kind, &[5, 1], &skipped), Some((1, 3)));
+    // In a quorum store, the replica that missed it shows through any node.
+    let spread = format!("{start}; n1 read null [7] final");
+    assert_eq!(bracket(&ModelKind::SetFull, kind, &[5, 1], &spread), Some((1, 5)));
+}
+
+#[test]
+fn a_loss_of_many_elements_comes_after_the_last_of_them() {
+    let lost = |end: &str| {
+        let steps = format!("n1 add 1 1; n1 read null [1]; n1 add 2 2; n2 read null []; n2 add 3 3; {end}");
+        bracket(&ModelKind::SetFull, "lost element", &[0, 5], &steps)
+    };
+    assert_eq!(lost("n2 read null [3] final"), Some((2, 3)));
+    assert_eq!(lost("n2 read null [] final"), Some((0, 3)), "n2 may have stopped at the first");
+    assert_eq!(lost("n2 read null [2,3] final"), Some((0, 3)), "the second was only late");
 }
 
 #[test]
