@@ -2,7 +2,7 @@
 //! happened, so the tests do not depend on the machine's speed.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -139,12 +139,17 @@ pub(super) fn assert_fields(value: &Value, expected: &Value) {
 fn a_failure_is_new_and_shrunk_then_known_then_no_longer_seen() {
     let fixture = Fixture::new("canary = []");
     fixture.buggy_node();
-    let is_shrunk =
-        |dir: &PathBuf| fs::read_to_string(dir.join("shrunk")).is_ok_and(|text| !text.contains("pause n1"));
+    let is_shrunk = |dir: &PathBuf| {
+        fs::read_to_string(dir.join("shrunk-run/schedule")).is_ok_and(|text| !text.contains("pause n1"))
+    };
     let line = format!("{NIGHT} --store s --node-bin buggy");
     assert_eq!(terminate(fixture.start(&line, |_| fixture.list("s/work").iter().any(is_shrunk))), Some(12));
     let group = &json(&fixture.read("s/report.json"))["groups"][0];
     assert_fields(group, &json!({"status": "new", "shrunk_from": 2, "faults": 1}));
+    let page = Path::new("s").join(group["reports"][0]["path"].as_str().unwrap());
+    assert!(page.ends_with("shrunk-run/report.html"), "{group:#}");
+    let shown = fixture.run(&format!("show {}", page.ancestors().nth(2).unwrap().display())).exits(0).stdout;
+    assert!(shown.contains("shrunk from 2 faults to 1"), "{shown}");
     fixture.run(group["command"].as_str().unwrap().strip_prefix("ordeal").unwrap()).exits(12);
 
     let second = fixture.report(&format!("{line} --fail-fast"));
@@ -164,14 +169,17 @@ fn a_failure_is_new_and_shrunk_then_known_then_no_longer_seen() {
 
 #[test]
 #[ignore = "long"]
-fn another_bug_in_a_replay_gets_a_group() {
+fn another_bug_in_a_replay_of_a_shrink_gets_a_group() {
     let fixture = Fixture::new("canary = []");
     let message = "mkdir \"$0.once\" 2> /dev/null && echo the first bug || echo a later one";
     let panic = format!("{{ echo \"thread 'main' panicked at src/wal.rs:7:1:\"; {message}; }} >&2");
     fixture.node("buggy", &format!("rm \"$dir.up\" && {panic} && exit 101\ntouch \"$dir.up\""));
-    let has_group = |line: &str| line.contains("] replay ") && line.contains("a later one (group ");
-    let night =
-        fixture.start(&format!("{NIGHT} --store s --node-bin buggy"), |log| log.lines().any(has_group));
+    let has_other = |dir: &PathBuf| {
+        fs::read_to_string(dir.join("stderr.txt")).is_ok_and(|text| text.contains("another failure"))
+    };
+    let night = fixture.start(&format!("{NIGHT} --store s --node-bin buggy"), |_| {
+        fixture.list("s/work").iter().any(has_other)
+    });
     assert_eq!(terminate(night), Some(12));
     let report = json(&fixture.read("s/report.json"));
     let groups = report["groups"].as_array().unwrap();

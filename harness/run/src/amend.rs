@@ -45,10 +45,18 @@ pub fn conclude_killed(
     Ok(concluded.result)
 }
 
-/// Chooses the log lines of a failing run by their contrast with other runs, and revises its diagnosis and its report.
-/// They are only hints, so a failure to do that is a warning.
+/// Chooses the log lines of a failing run and of its shrunk run by their contrast with other runs, and revises their
+/// diagnoses and reports. The lines are only hints, so a failure to do that is a warning.
 pub fn add_contrast(dir: &RunDir, contrast: &Contrast) {
-    if let Err(error) = try_add_contrast(dir, contrast) {
+    let revise_both = || {
+        if let Some(shrunk) = dir.shrunk_run() {
+            try_add_contrast(&shrunk.dir, contrast)?;
+        }
+        let revised = try_add_contrast(dir, contrast);
+        report::shrunk::link_reports(dir)?;
+        revised
+    };
+    if let Err(error) = revise_both() {
         say(&format!(
             "warning: the logs of {} were not compared with others: {}",
             dir.name(),

@@ -24,7 +24,7 @@ use super::{CommandResult, StoreArgs, input_error, set_up_error, time};
 use crate::run::pool::Pool;
 use crate::run::replay::{Replay, has, shown_ms, window_ms};
 use crate::shrink::conditions::{self, Candidate, UsualParameters};
-use crate::shrink::{FailingRuns, Oracle, Rate, Shrunk, Trial, shrink};
+use crate::shrink::{FailingRuns, Oracle, OtherFailures, Rate, Shrunk, Trial, shrink};
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]
@@ -77,6 +77,7 @@ struct Replayer<'a> {
     /// The options of the run's own schedule.
     stored: &'a Options,
     failing: FailingRuns<'a>,
+    others: OtherFailures,
     upcoming: Option<Vec<Schedule>>,
     /// The replays of each schedule, by its text.
     measured: BTreeMap<String, Reproduction>,
@@ -131,6 +132,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         run: &run,
         stored: &stored,
         failing: FailingRuns::new(&run),
+        others: OtherFailures::new(&run),
         upcoming,
         measured,
         until,
@@ -159,9 +161,6 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     // A failure to remove them only wastes space.
     let _ = std::fs::remove_dir_all(&replays);
     add_contrast(&run, &contrast);
-    if let Some(shrunk_run) = run.shrunk_run() {
-        add_contrast(&shrunk_run.dir, &contrast);
-    }
     if let Some(error) = fatal_error.filter(|_| interrupted.is_none()) {
         return Err(set_up_error(error));
     }
@@ -268,6 +267,7 @@ impl Replayer<'_> {
             if has(&result, Cause::Interrupted.code()) || !self.original.is_inconclusive(&result) {
                 return Ok((result, took));
             }
+            self.others.note(&result);
             // This includes the nodes' data. A failure to remove it only wastes space.
             let _ = std::fs::remove_dir_all(result.dir.path());
         }
@@ -276,6 +276,7 @@ impl Replayer<'_> {
 
     fn run_one(&mut self, schedule: &Schedule) -> anyhow::Result<Option<Trial>> {
         let (result, took) = self.run_with_retries(schedule)?;
+        self.others.note(&result);
         if has(&result, Cause::Interrupted.code()) {
             return Ok(None);
         }

@@ -74,7 +74,7 @@ impl<'a> RunExport<'a> {
             writeln!(logs, "{line}")?;
         }
         logs.flush()?;
-        let diagnostics = ordeal_report::diagnostics::text(self.run, &|line| redactor.log_line(&line));
+        let diagnostics = ordeal_report::diagnostics::text(&self.run, &|line| redactor.log_line(&line));
         if !diagnostics.is_empty() {
             fs::write(out.join("diagnostics.txt"), diagnostics)?;
         }

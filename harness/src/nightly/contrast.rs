@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ordeal_report::diagnosis::log_rows;
-use ordeal_results::artifacts::{RunDir, RunResult, named_diagnosis};
+use ordeal_results::artifacts::{RunDir, RunResult, SHRUNK_RUN, named_diagnosis};
 use ordeal_results::verdict::log_contrast::{Contrast, LogKinds};
 use ordeal_run::amend::add_contrast;
 use serde::{Deserialize, Serialize};

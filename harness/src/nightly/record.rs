@@ -166,7 +166,7 @@ pub(super) struct Group {
     /// The conditions of the entries that name the group, if a run has met none of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) accepted_only_with: Vec<String>,
-    /// A few of the failures. The first is the quickest of those that were not accepted.
+    /// A few of the failures. The first is the one that triage has chosen, or else the quickest that was not accepted.
     pub(super) examples: Vec<Example>,
     pub(super) triage: Option<Triage>,
     /// The signatures under which an earlier release has stored these failures.
@@ -194,6 +194,9 @@ pub(super) struct Example {
     pub(super) is_secondary: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_accepted: bool,
+    /// Whether triage has chosen it. Once that has shrunk it, its message and its output are those of the shrunk run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_triaged: bool,
     /// For a crash test, the subdirectory with the image that failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) image: Option<String>,
@@ -247,8 +250,7 @@ impl Record {
 
     /// Adds one problem of a run, and returns the signature of the group that it joined.
     pub(super) fn add_problem(&mut self, problem: &Problem, run: Example) -> String {
-        let output = problem.log.clone().unwrap_or_else(|| problem.output.join("\n"));
-        let example = Example { message: message(problem), output, ..run };
+        let example = Example { message: message(problem), output: output(problem), ..run };
         self.add_failure(problem.signature.clone(), problem.cause.code(), example)
     }
 
@@ -301,7 +303,7 @@ impl Group {
             self.note_speed_1(replay);
         }
         self.examples.extend(other.examples);
-        self.examples.sort_by_key(|example| (example.is_accepted, example.time_ms));
+        self.examples.sort_by_key(|example| (example.is_accepted, !example.is_triaged, example.time_ms));
         while self.examples.len() > EXAMPLES_MAX {
             // A run with parameters of its own says more than another one of the same kind.
             let parameters = Vec::from_iter(self.examples.iter().map(|example| example.recipe.parameters()));
@@ -441,6 +443,11 @@ pub(super) fn is_bug(code: u8) -> bool {
 /// Returns the message of a problem as a record keeps it.
 pub(super) fn message(problem: &Problem) -> String {
     head(&problem.message, MESSAGE_CHARS_MAX)
+}
+
+/// Returns the output of a program that explains a problem.
+pub(super) fn output(problem: &Problem) -> String {
+    problem.log.clone().unwrap_or_else(|| problem.output.join("\n"))
 }
 
 #[cfg(test)]

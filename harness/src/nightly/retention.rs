@@ -10,7 +10,8 @@ use std::{fs, io};
 
 use ordeal_crash::StoredTest;
 use ordeal_output::secrets;
-use ordeal_report::repeat;
+use ordeal_report::{repeat, shrunk};
+use ordeal_results::artifacts::{RunDir, SHRUNK_RUN};
 use walkdir::WalkDir;
 
 use super::nights;
@@ -22,6 +23,7 @@ use super::trend::Chronicle;
 const MANIFEST: &str = "nightly-files.txt";
 
 const REPORT: &str = "report.html";
+const SHRINK_FILES: [&str; 3] = ["shrunk", "reproduction.json", SHRUNK_RUN];
 
 /// Moves the directory of a run or a crash test into the store, and links its page to its night.
 pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
@@ -40,6 +42,28 @@ pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
     let name = to.file_name().unwrap_or_default().to_string_lossy();
     let Some((page, (record_id, _))) = page.zip(name.rsplit_once('-')) else { return Ok(()) };
     secrets::write(to.join(REPORT), repeat::with_night(&page, Some(&format!("../../{}", page_of(record_id)))))
+}
+
+/// Moves what `shrink` has written in a copy of a kept run into that run, unless it has been deleted meanwhile.
+pub(super) fn adopt_shrunk_run(copy: &Path, kept: &Path) -> io::Result<()> {
+    let Ok(mut manifest) = fs::read_to_string(kept.join(MANIFEST)) else { return Ok(()) };
+    // A `shrink` that was killed has not done this itself.
+    secrets::mask_tree(&copy.join(SHRUNK_RUN)).map_err(io::Error::other)?;
+    for name in SHRINK_FILES.into_iter().filter(|name| copy.join(name).exists()) {
+        let (source, target) = (copy.join(name), kept.join(name));
+        // The user may have shrunk the run by hand.
+        if target.exists() {
+            continue;
+        }
+        fs::rename(source, &target)?;
+        manifest += &format!("{name}\n");
+        for (path, _) in walk(&target) {
+            manifest += &format!("{name}/{}\n", path.display());
+        }
+    }
+    fs::write(kept.join(MANIFEST), manifest)?;
+    repeat::relocate(&kept.join(SHRUNK_RUN), &kept.join(SHRUNK_RUN)).map_err(io::Error::other)?;
+    shrunk::link_reports(&RunDir::new(kept.to_owned())).map_err(io::Error::other)
 }
 
 /// Copies the selected files of a kept run.
@@ -108,7 +132,7 @@ pub(super) fn prune(failures: &Path, report_bytes: u64, records: &[Record], max_
 
 /// Whether a file of a run is needed neither to read its report nor to replay it.
 pub(super) fn is_bulky(path: &Path) -> bool {
-    let name = path.to_string_lossy();
+    let name = path.strip_prefix(SHRUNK_RUN).unwrap_or(path).to_string_lossy();
     let prefixes = ["nodes", "stopped", "speed-1", "history.", "packets.", "messages.", "calls.journal"];
     is_in_image(path) || prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
@@ -124,6 +148,7 @@ pub(super) fn size(path: &Path) -> u64 {
 }
 
 fn is_node_data(path: &Path) -> bool {
+    let path = path.strip_prefix(SHRUNK_RUN).unwrap_or(path);
     path.starts_with("nodes") && path.iter().nth(2).is_some_and(|name| name == "data")
 }
 

@@ -163,15 +163,24 @@ impl<'a> Trend<'a> {
         self.group = group;
         self.is_transient &= group.runs == group.transient;
         self.at_speed_1 = self.at_speed_1.into_iter().chain(group.at_speed_1).max_by_key(|it| it.result);
+        // An entry with conditions may accept the failure that was shrunk before, and this one is another.
+        if !group.accepted_only_with.is_empty() {
+            self.triage = None;
+        }
         if let Some(triage) = &group.triage {
             self.replays.add(triage.rate);
             if self.triage.is_none_or(|(_, best)| triage.usefulness() >= best.usefulness()) {
                 self.triage = Some((record, triage));
             }
         }
+        let mut runs = Vec::from_iter(group.examples.iter().map(|example| Kept::new(record, example)));
+        runs.append(&mut self.kept);
+        // The run that was shrunk describes the group best.
+        if let Some((shrunk_in, _)) = self.triage.filter(|(_, triage)| triage.shrunk_from.is_some()) {
+            runs.sort_by_key(|run| !(run.example.is_triaged && run.example.id.starts_with(&shrunk_in.id)));
+        }
         // A newer run replaces an older one only if it has the same parameters.
-        let earlier = std::mem::take(&mut self.kept);
-        for run in group.examples.iter().map(|example| Kept::new(record, example)).chain(earlier) {
+        for run in runs {
             let is_unique = self.kept.iter().all(|other| other.parameters != run.parameters);
             if self.kept.len() < if is_unique { KEPT_MAX } else { EXAMPLES_MAX } {
                 self.kept.push(run);

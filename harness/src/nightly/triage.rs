@@ -161,7 +161,8 @@ pub(super) fn pending<'a>(past: &[Record], tonight: &'a Record) -> Vec<(&'a Stri
             || (!is_inconclusive(group.code) && group.runs > group.transient + group.accepted_runs + 1))
             && group.triage.is_none()
             && group.runs > group.accepted_runs
-            && !earlier(signature).any(|group| group.triage.as_ref().is_some_and(is_done))
+            && (!group.accepted_only_with.is_empty()
+                || !earlier(signature).any(|group| group.triage.as_ref().is_some_and(is_done)))
     }));
     groups.sort_by_key(|(signature, group)| (earlier(signature).next().is_some(), group.code));
     groups

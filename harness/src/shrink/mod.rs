@@ -9,6 +9,7 @@ mod episodes;
 mod failing_runs;
 mod faults;
 mod odds;
+mod other_failures;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ pub(crate) use self::episodes::suspected_schedules;
 pub(crate) use self::failing_runs::FailingRuns;
 pub(crate) use self::odds::percent;
 pub use self::odds::{Odds, Rate};
+pub(crate) use self::other_failures::OtherFailures;
 
 /// The replays that estimate the failure rate of the original schedule.
 const FIRST_REPLAYS: u32 = 5;

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::path::Path;
 
+use crate::nightly::contrast;
 use ordeal_history::display::{counted, shell_word};
-use ordeal_results::artifacts::RealTimeReplay;
+use ordeal_results::artifacts::{RealTimeReplay, SHRUNK_RUN};
 use serde::Serialize;
 
 use super::changes::{Absence, Builds};
@@ -128,9 +129,9 @@ impl Finding {
         for rate in tonight.iter().filter_map(|record| record.replays.get(signature)) {
             replays.add(*rate);
         }
-        let example = &group.examples[0];
+        let example = trend.kept[0].example;
         let triage = trend.triage.map(|(_, triage)| triage);
-        let recipe = triage.map_or(&example.recipe, |triage| &triage.recipe);
+        let recipe = triage.map_or(&group.examples[0].recipe, |triage| &triage.recipe);
         let schedule_path = recipe.schedule.as_ref().map(|_| dir.join(SCHEDULES).join(&id));
         let examples = trend.kept.iter().map(|run| run.example);
         let mut images =
@@ -172,7 +173,7 @@ impl Finding {
             named_message: example.named_message.clone(),
             output: example.output.clone(),
             command: recipe.command_line(&newest.settings, schedule_path.as_deref()),
-            log_lines: crate::nightly::contrast::log_lines(dir, example),
+            log_lines: contrast::log_lines(dir, example),
             recheck: image
                 .map(|it| format!("ordeal crash-test --recheck {}", shell_word(&it.display().to_string()))),
             reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),
@@ -231,14 +232,16 @@ impl Finding {
 impl Link {
     /// Returns `None` if the files of the run have been deleted.
     pub(super) fn new(dir: &Path, run: &Example) -> Option<Link> {
-        let paths = ["report.html", STDERR].map(|name| format!("{FAILURES}/{}/{name}", run.id));
+        let shrunk = format!("{SHRUNK_RUN}/report.html");
+        let paths = [&shrunk, "report.html", STDERR].map(|name| format!("{FAILURES}/{}/{name}", run.id));
         let path = paths.into_iter().find(|path| dir.join(path).exists())?;
         // An id is the time of its night, a random number, and the number of the run.
         let (day, number) =
             (run.id.get(..8).unwrap_or_default(), run.id.rsplit('-').next().unwrap_or_default());
         let time = jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S", run.id.get(..15).unwrap_or_default());
         let night = time.map_or(day.to_owned(), |time| time.to_string().replace('T', " "));
-        let name = format!("{}, run {number} of {night} ({})", run.profile, duration(run.time_ms));
+        let length = if path.ends_with(&shrunk) { "shrunk".to_owned() } else { duration(run.time_ms) };
+        let name = format!("{}, run {number} of {night} ({length})", run.profile);
         Some(Link { name, profile: run.profile.clone(), time_ms: run.time_ms, path })
     }
 }

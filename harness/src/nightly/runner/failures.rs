@@ -5,6 +5,7 @@ use std::fs;
 
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
+use ordeal_results::artifacts::RunDir;
 use ordeal_results::verdict::occurrences;
 
 use super::Runner;
@@ -158,6 +159,25 @@ impl Runner<'_> {
         }
         retention::adopt(run, &kept).map_err(at(&kept))?;
         Ok(example)
+    }
+
+    /// Moves the result of a shrink from its copy of an example to the example itself, which it then describes.
+    pub(super) fn keep_shrunk_run(&mut self, job: &Job, signature: &str, id: &str) -> anyhow::Result<()> {
+        let Some(shrunk) = RunDir::new(job.process.dir.clone()).shrunk_run() else { return Ok(()) };
+        let kept = self.store.failure(id);
+        retention::adopt_shrunk_run(&job.process.dir, &kept).map_err(at(&kept))?;
+        let Some(at) = shrunk.problems.iter().position(|problem| problem.signature == signature) else {
+            return Ok(());
+        };
+        let named = record::message(&shrunk.clone().named().problems[at]);
+        let mut examples =
+            self.tonight_mut().groups.get_mut(signature).into_iter().flat_map(|it| &mut it.examples);
+        if let Some(example) = examples.find(|example| example.id == id) {
+            example.message = record::message(&shrunk.problems[at]);
+            example.named_message = (named != example.message).then_some(named);
+            example.output = record::output(&shrunk.problems[at]);
+        }
+        Ok(())
     }
 
     /// Notes the entries that a user may have expected to accept a problem, so that the report can say why they do not.

@@ -91,6 +91,7 @@ impl Runner<'_> {
         let Example { id, recipe, time_ms, .. } = group.examples[0].clone();
         // `shrink` needs several replays before it finds anything.
         if recipe.schedule.is_some() && allowed_ms >= 8 * time_ms {
+            self.tonight_mut().groups.get_mut(&signature)?.examples[0].is_triaged = true;
             let time_ms = allowed_ms - (allowed_ms / 5).min(RATE_REPLAYS * time_ms);
             return Some(Task {
                 purpose: Purpose::Shrink { signature, example: id, until_ms },
@@ -127,7 +128,7 @@ impl Runner<'_> {
         let mut command;
         if let Purpose::Shrink { signature, example, .. } = &task.purpose {
             self.log(&task, &format!("for up to {}", duration(task.time_ms)));
-            // A quicker failure may replace the example meanwhile, so `shrink` works on a copy.
+            // A lack of space may remove the example meanwhile, so `shrink` works on a copy.
             retention::copy(&self.store.failure(example), &dir, |path| !retention::is_bulky(path))
                 .map_err(at(&dir))?;
             command = child::command("shrink");
