@@ -173,7 +173,7 @@ fn outline(line: &str) -> u64 {
     let mut hash = 0_u64;
     let mut is_in_number = false;
     for &byte in line.as_bytes() {
-        let is_digit = matches!(byte, b'0'..=b'9');
+        let is_digit = byte.is_ascii_digit();
         if !(is_digit && is_in_number) {
             hash = hash.wrapping_mul(257).wrapping_add(if is_digit { b'0' } else { byte }.into());
         }

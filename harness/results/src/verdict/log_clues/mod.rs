@@ -41,6 +41,8 @@ const REPEAT_LINES_MAX: u64 = 5;
 const REPEATS_MAX: u64 = 3;
 /// Such a step ranks above the usual reactions to a fault, and below a new warning that names the subject.
 const REPEATED_STEP_SCORE: f64 = 9.0;
+/// A kind that only the failing runs have gains up to this much, however plain its words are.
+const SEPARATION_SCORE: f64 = 6.0;
 /// Fewer words than this are shared by chance.
 const SHARED_WORDS_MIN: usize = 4;
 
@@ -253,7 +255,8 @@ impl<'a> Search<'a> {
             on_peers: (excess >= 0.5 && !self.peers.is_empty()).then_some(on_peers),
             runs,
         };
-        Some(Ranked { score: contrast * self.interest(example), clue })
+        let score = contrast * self.interest(example) + SEPARATION_SCORE * runs.map_or(0.0, separation);
+        Some(Ranked { score, clue })
     }
 
     /// Returns the share of a kind's lines since the baseline that neither its earlier rate nor restarts explain.
@@ -385,14 +388,18 @@ fn share_above(count: f64, usual: f64) -> f64 {
 
 /// Corrects the contrast that one run shows by what other runs show. They count the more, the more there are.
 fn with_other_runs(contrast: f64, runs: RunCounts) -> f64 {
+    let failing_share = (f64::from(runs.failing_with) + 1.0) / (f64::from(runs.failing) + 1.0);
+    let passing_share = f64::from(runs.passing_with) / (f64::from(runs.passing) + 0.5);
+    // A cause need not lead to a failure each time, so a kind that all runs have keeps a part of its contrast.
+    contrast * failing_share * (1.0 - 0.9 * passing_share) + 2.0 * separation(runs)
+}
+
+/// Returns how surely a kind tells failing runs from passing ones, from 0 to 1.
+fn separation(runs: RunCounts) -> f64 {
     let [failing_with, failing, passing_with, passing] =
         [runs.failing_with, runs.failing, runs.passing_with, runs.passing].map(f64::from);
-    let failing_share = (failing_with + 1.0) / (failing + 1.0);
-    let passing_share = passing_with / (passing + 1.0);
     let difference = (failing_with / failing - passing_with / passing).max(0.0);
-    let certainty = failing / (failing + 1.0) * passing / (passing + 1.0);
-    // A cause need not lead to a failure each time, so a kind that all runs have keeps a part of its contrast.
-    contrast * failing_share * (1.0 - 0.8 * passing_share) + 2.0 * difference * certainty
+    difference * failing / (failing + 1.0) * passing / (passing + 1.0)
 }
 
 /// Returns whether one line has the reason or nearly all words of the other, as an error does that is logged again as a cause.
