@@ -73,7 +73,8 @@ pub(super) fn log_lines(dir: &Path, example: &Example) -> Vec<String> {
     if example.is_secondary {
         return Vec::new();
     }
-    let Some(diagnosis) = run.read_diagnosis() else { return Vec::new() };
+    let shrunk = RunDir::new(run.path().join(SHRUNK_RUN));
+    let Some(diagnosis) = shrunk.read_diagnosis().or_else(|| run.read_diagnosis()) else { return Vec::new() };
     let mut lines = log_rows(&named_diagnosis(&run.names(), &diagnosis));
     lines.truncate(LINES_MAX);
     lines
