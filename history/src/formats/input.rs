@@ -153,7 +153,7 @@ impl Input {
                     Ok(())
                 }
             })?;
-            ops.sort_by_key(|op| op.id);
+            ops.sort_by_cached_key(|op| op.id);
             Ok((ops, remarks))
         })
     }

@@ -103,6 +103,7 @@ impl Form {
     pub(crate) fn to_value(&self) -> String {
         match self {
             Form::Text(text) if !looks_like_a_form(text) || Form::of_value(text) == *self => text.clone(),
+            Form::Int(number) => itoa::Buffer::new().format(*number).to_owned(),
             form => format!("{form:#}"),
         }
     }
