@@ -25,7 +25,7 @@ impl SequentialSpec for KeyModel {
             }
             Call::Append(text) => {
                 self.value = Some(match &self.value {
-                    Some(value) => Value::from(format!("{value}{text}")),
+                    Some(value) => Value::from([value.as_str(), text.as_str()].concat()),
                     None => text.clone(),
                 });
                 Answer::Done

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
+use rustc_hash::FxHashSet;
 use serde::Serialize;
 
 use crate::check::explain::first_unexplained;
@@ -12,7 +13,7 @@ use crate::check::witness::{Certificate, KeyEntry};
 use crate::cold_sort::ColdSort;
 use crate::display::{self, Excerpts, SHOWN_CHARS_MAX, moment};
 use crate::history::History;
-use crate::linear::{Entry, Limits, Model};
+use crate::linear::{Entry, Limits, Model, ObservedStates};
 use crate::models::key::KeyModel;
 use crate::models::tagged::{Seen, TxnModel, before};
 use crate::operation::{Answer, Call, OpId, Operation, Value};
@@ -102,7 +103,9 @@ fn longest<M: Explain>(
     words: &[Value],
     culprit: Option<usize>,
 ) -> Option<Frontier> {
-    let mut search = Search { trace, culprit, order: Vec::new(), visited: HashSet::new(), best: None };
+    let sights = M::sights(trace);
+    let mut search =
+        Search { trace, culprit, sights, order: Vec::new(), visited: FxHashSet::default(), best: None };
     if search.extend(&M::default()) {
         return None;
     }
@@ -295,8 +298,11 @@ struct Search<'a, M> {
     trace: &'a [KeyEntry],
     /// The entry that the best order must leave blocked.
     culprit: Option<usize>,
+    sights: Option<ObservedStates<M>>,
     order: Vec<usize>,
-    visited: HashSet<(Vec<usize>, M)>,
+    /// The remaining entries and the state of each order so far. The states that no result can show have the same
+    /// continuations, and all count as `None`. Otherwise ten appends would be tried in millions of orders.
+    visited: FxHashSet<(Vec<usize>, Option<M>)>,
     best: Option<Best<M>>,
 }
 
@@ -308,7 +314,8 @@ impl<M: Explain> Search<'_, M> {
         if remaining.iter().all(|&at| trace[at].returned.is_none()) {
             return true;
         }
-        if !self.visited.insert((remaining.clone(), state.clone())) {
+        let is_observable = self.sights.as_ref().is_none_or(|sights| state.leads_to_any(&sights.observed));
+        if !self.visited.insert((remaining.clone(), is_observable.then(|| state.clone()))) {
             return false;
         }
         let step = |&at: &usize| {
