@@ -19,7 +19,7 @@ use crate::display::{self, Excerpts, Status, moment, printable, shell_word};
 use crate::formats::{Caveats, FormatError, Imported, Input};
 use crate::history::History;
 use crate::models::ModelKind;
-use crate::operation::{Call, ClientId, OpId, Operation, Value};
+use crate::operation::{Answer, Call, ClientId, OpId, Operation, Value};
 
 /// The most candidates for an initial value that are tried. Each costs a check.
 const CANDIDATES_MAX: usize = 3;
@@ -399,6 +399,9 @@ impl Pipeline {
 /// Returns the values that were observed on failing keys before any write to the key completed, and that a
 /// counterexample involves.
 fn initial_candidates(history: &History, report: &Report) -> Vec<String> {
+    if starts_absent(history) {
+        return Vec::new();
+    }
     let mut first_write_ns: BTreeMap<&str, u64> =
         report.anomalies.iter().map(|anomaly| (&*anomaly.key, u64::MAX)).collect();
     let mut values: Vec<&Value> = Vec::new();
@@ -428,6 +431,14 @@ fn initial_candidates(history: &History, report: &Report) -> Vec<String> {
         }
     }
     values.into_iter().filter(|_| is_involved).map(Value::to_string).collect()
+}
+
+/// Whether a key was found absent although nothing deletes. Any initial value would contradict that.
+fn starts_absent(history: &History) -> bool {
+    let operations = &history.operations;
+    let may_delete = |operation: &Operation| matches!(operation.call, Call::Delete | Call::Txn(_));
+    let finds_nothing = |operation: &Operation| operation.answer() == Some(&Answer::Value(None));
+    operations.iter().any(finds_nothing) && !operations.iter().any(may_delete)
 }
 
 /// Returns the first value that was never written, as the candidate for an initial value.
