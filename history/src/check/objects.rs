@@ -14,7 +14,7 @@ use super::etcd::watches::Received;
 use super::observed::{self, NOTHING_OBSERVED};
 use super::report::{Counts, Verdict};
 use super::search::{Found, search};
-use super::{Analysis, Budget, CheckError, Pipeline, Violation, etcd};
+use super::{Analysis, Budget, CheckError, Pipeline, Violation, etcd, fast};
 use crate::display::{counted, is_or_are, moment, printable};
 use crate::formats::etcd::watch::{Delivery, is_delivery};
 use crate::formats::jepsen::line::Function;
@@ -254,7 +254,10 @@ impl<'a> Objects<'a> {
                     return Err(CheckError::Options(message.to_owned()));
                 }
                 match self.impossible_balances(ops, bank.0.len()) {
-                    None => self.simple(&bank, ops, |op| decode::bank(op, bank.0.len())),
+                    None => {
+                        let (trace, ops) = self.trace(ops, |op| Ok([decode::bank(op, bank.0.len())?]))?;
+                        Ok(fast::bank::check(&bank, &trace, &self.limits).problem(&ops, self.caveats))
+                    }
                     analysis => Ok(analysis),
                 }
             }
@@ -310,8 +313,12 @@ impl<'a> Objects<'a> {
             _ => 0,
         });
         let unaccounted = added.saturating_sub(removed.sum());
-        let (trace, ops) = self.trace(ops, |op| decode::queue(op, unaccounted))?;
-        Ok(search(&Draining::new(initial), &trace, &self.limits, true).problem(&ops, self.caveats))
+        // The first drain with an unknown outcome can remove whatever a later one can.
+        let open_drains = ops.iter().filter(|op| op.function == Function::Drain && op.ok().is_none());
+        let first = open_drains.min_by_key(|op| op.invoked_ns).map(|op| op.id);
+        let (trace, ops) =
+            self.trace(ops, |op| decode::queue(op, if Some(op.id) == first { unaccounted } else { 0 }))?;
+        Ok(fast::queue::check(&Draining::new(initial), &trace, &self.limits).problem(&ops, self.caveats))
     }
 
     /// Checks the requests and then the watches of an etcd report. The model `watch` checks only the watches.

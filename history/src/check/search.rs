@@ -67,6 +67,14 @@ pub(super) fn search<M: Model>(
 }
 
 /// Accepts a linearization only if an independent replay confirms it.
+pub(super) fn replayed<M: Model>(initial: &M, trace: &Trace<M>, order: &[usize]) -> Found {
+    match replay(initial, trace, order) {
+        Ok(()) => Found::Valid,
+        Err(detail) => Found::Unknown(format!("the order that was found cannot be replayed: {detail}")),
+    }
+}
+
+/// Turns the decision of a search into a result.
 pub(super) fn confirmed<M: Model>(
     initial: &M,
     trace: &Trace<M>,
@@ -74,10 +82,7 @@ pub(super) fn confirmed<M: Model>(
     explain: impl FnOnce(Stuck) -> Found,
 ) -> Found {
     match decision {
-        Decision::Order(order) => match replay(initial, trace, &order) {
-            Ok(()) => Found::Valid,
-            Err(detail) => Found::Unknown(format!("the order that was found cannot be replayed: {detail}")),
-        },
+        Decision::Order(order) => replayed(initial, trace, &order),
         Decision::NoOrder(stuck) => explain(stuck),
         Decision::GaveUp(limit, stuck) => {
             let resource = if limit == Limit::Memory { "memory" } else { "time" };

@@ -22,7 +22,8 @@ pub fn replay<M: Model>(initial: &M, trace: &Trace<M>, order: &[usize]) -> Resul
         }
         latest_call = latest_call.max(entry.called);
         let ret = entry.returned.as_ref().map(|(_, ret)| ret);
-        state = state.step(&entry.op, ret).ok_or_else(|| format!("operation {at} has the wrong result"))?;
+        state =
+            state.into_next(&entry.op, ret).ok_or_else(|| format!("operation {at} has the wrong result"))?;
     }
     match (0..trace.len()).find(|&at| is_remaining[at] && trace[at].returned.is_some()) {
         Some(at) => Err(format!("operation {at} is missing")),

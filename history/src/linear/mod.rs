@@ -46,6 +46,11 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
     /// `ret`, any result is accepted, and `None` means that the operation cannot take effect.
     fn step(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> Option<Self>;
 
+    /// Like [`Model::step`], for a state that is no longer needed. A large state saves its copy by overriding this.
+    fn into_next(self, op: &Self::Op, ret: Option<&Self::Ret>) -> Option<Self> {
+        self.step(op, ret)
+    }
+
     /// Whether an operation with this result leaves the state unchanged wherever the result is valid. A pure
     /// operation that never returned is ignored.
     #[must_use]

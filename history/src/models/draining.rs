@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use super::queue::distinct::{self, Step};
+use super::queue::violation::Violation;
 use super::{Queue, QueueOp, QueueRet};
-use crate::linear::Model;
+use crate::linear::{Model, Trace};
 use crate::operation::Value;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -28,6 +30,30 @@ impl Draining {
     pub(crate) fn new(elements: Vec<Value>) -> Self {
         Draining { queue: Queue(elements.into()), next_steps: BTreeMap::new() }
     }
+
+    /// Decides a trace from the initial state without a search. Returns `None` if an item repeats.
+    pub(crate) fn decide_distinct<'a>(
+        &'a self,
+        trace: &'a Trace<Self>,
+    ) -> Option<Result<Vec<usize>, Violation<&'a Value>>> {
+        distinct::decide(&self.queue.0, trace)
+    }
+}
+
+impl Step<Value> for DrainingOp {
+    fn enqueued(&self) -> Option<&Value> {
+        match self {
+            DrainingOp::Single(op) => op.enqueued(),
+            DrainingOp::Drain { .. } => None,
+        }
+    }
+
+    fn drain(&self) -> Option<u64> {
+        match self {
+            DrainingOp::Single(_) => None,
+            DrainingOp::Drain { drain, .. } => Some(*drain),
+        }
+    }
 }
 
 impl Model for Draining {
@@ -35,6 +61,10 @@ impl Model for Draining {
     type Ret = QueueRet<Value>;
 
     fn step(&self, op: &DrainingOp, ret: Option<&Self::Ret>) -> Option<Self> {
+        self.clone().into_next(op, ret)
+    }
+
+    fn into_next(mut self, op: &DrainingOp, ret: Option<&Self::Ret>) -> Option<Self> {
         let (op, progress) = match op {
             DrainingOp::Single(op) => (op, None),
             DrainingOp::Drain { drain, step } if self.next_steps.get(drain).unwrap_or(&0) == step => {
@@ -42,9 +72,9 @@ impl Model for Draining {
             }
             DrainingOp::Drain { .. } => return None,
         };
-        let mut next = Draining { queue: self.queue.step(op, ret)?, next_steps: self.next_steps.clone() };
-        next.next_steps.extend(progress);
-        Some(next)
+        self.queue = self.queue.into_next(op, ret)?;
+        self.next_steps.extend(progress);
+        Some(self)
     }
 
     fn is_pure(op: &DrainingOp, ret: Option<&Self::Ret>) -> bool {

@@ -9,7 +9,7 @@ pub mod key;
 mod kind;
 mod list;
 mod lock;
-mod queue;
+pub(crate) mod queue;
 mod register;
 mod set;
 mod store;

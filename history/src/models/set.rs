@@ -7,7 +7,7 @@ use std::hash::Hash;
 use stateright::semantics::SequentialSpec;
 
 use crate::linear::groups::merge_groups;
-use crate::linear::{Entry, Model, Trace, step_of_spec};
+use crate::linear::{Entry, Model, Trace};
 
 /// The elements.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -62,7 +62,12 @@ impl<V: Clone + Ord + Hash + Debug + Send + Sync> Model for Set<V> {
     type Ret = SetRet<V>;
 
     fn step(&self, op: &SetOp<V>, ret: Option<&SetRet<V>>) -> Option<Self> {
-        step_of_spec(self, op, ret)
+        self.clone().into_next(op, ret)
+    }
+
+    fn into_next(mut self, op: &SetOp<V>, ret: Option<&SetRet<V>>) -> Option<Self> {
+        let actual = self.invoke(op);
+        ret.is_none_or(|ret| *ret == actual).then_some(self)
     }
 
     fn is_pure(op: &SetOp<V>, _ret: Option<&SetRet<V>>) -> bool {

@@ -9,6 +9,7 @@ mod files;
 mod generator;
 mod guarantees;
 mod isolation;
+mod objects;
 mod online;
 mod oracles;
 mod promises;

@@ -4,8 +4,12 @@
 //! * [`appends`]: each text is appended once, so every read shows their order.
 //!
 //! The preconditions are verified, never assumed. Operations with unknown outcomes add no cost.
+//!
+//! [`queue`] and [`bank`] do the same for those objects, and fall back to the search themselves.
 
 mod appends;
+pub(super) mod bank;
+pub(super) mod queue;
 mod registers;
 pub(crate) mod values;
 pub(crate) mod zones;

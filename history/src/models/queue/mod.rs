@@ -1,12 +1,16 @@
 //! A queue: first in, first out.
 
+pub(super) mod distinct;
+mod order;
+pub(crate) mod violation;
+
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::hash::Hash;
 
 use stateright::semantics::SequentialSpec;
 
-use crate::linear::{Model, step_of_spec};
+use crate::linear::{Model, Trace};
 
 /// The elements, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -50,11 +54,21 @@ impl<V: Clone + Eq + Hash + Debug + Send + Sync> Model for Queue<V> {
     type Ret = QueueRet<V>;
 
     fn step(&self, op: &QueueOp<V>, ret: Option<&QueueRet<V>>) -> Option<Self> {
-        step_of_spec(self, op, ret)
+        self.clone().into_next(op, ret)
+    }
+
+    fn into_next(mut self, op: &QueueOp<V>, ret: Option<&QueueRet<V>>) -> Option<Self> {
+        let actual = self.invoke(op);
+        ret.is_none_or(|ret| *ret == actual).then_some(self)
     }
 
     fn is_pure(op: &QueueOp<V>, ret: Option<&QueueRet<V>>) -> bool {
         *op == QueueOp::Dequeue && ret == Some(&QueueRet::Taken(None))
+    }
+
+    /// Decides a queue whose items are distinct, without a search.
+    fn at_once(&self, trace: &Trace<Self>) -> Option<Result<Vec<usize>, usize>> {
+        Some(distinct::decide(&self.0, trace)?.map_err(|violation| violation.answered[0]))
     }
 
     fn heap_bytes(&self) -> usize {
