@@ -29,7 +29,8 @@ pub(in crate::check) fn check(bank: &Bank, trace: &Trace<Bank>, limits: &Limits<
 /// Says why no transfers can lead to these balances, if that is so.
 fn defect(bank: &Bank, balances: &[u64]) -> Option<String> {
     let total = |balances: &[u64]| balances.iter().copied().map(u128::from).sum::<u128>();
-    let (found, expected) = (total(balances), total(&bank.0));
+    let found = total(balances);
+    let expected = total(&bank.0);
     if let Some(account) = balances.iter().position(|balance| *balance == NEGATIVE) {
         Some(format!("negative balance: a read found the account {account} below zero"))
     } else if balances.len() != bank.0.len() {
