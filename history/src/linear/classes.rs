@@ -49,9 +49,9 @@ impl<'a, M: Model> Classes<'a, M> {
             return number;
         }
         // If the result of a quiet operation is wrong in one state, it is wrong in all.
-        let is_valid = self.initial.step(op, ret).is_some();
-        let is_blind = M::is_blind(op) && is_valid;
-        let is_quiet = is_blind || (M::is_quiet(op) && is_valid);
+        // Other operations are not tried here, since the initial state may be one in which no order puts them.
+        let is_quiet = (M::is_blind(op) || M::is_quiet(op)) && self.initial.step(op, ret).is_some();
+        let is_blind = is_quiet && M::is_blind(op);
         let is_pure = M::is_pure(op, ret);
         self.all.push(Class { op: op.clone(), ret: ret.cloned(), is_pure, is_blind, is_quiet });
         self.numbers.insert((op, ret), self.all.len() - 1);

@@ -47,16 +47,11 @@ impl<M: Model> Search<'_, M> {
         self.window.move_to(self.plan, node.level);
         let mut choices = std::mem::take(&mut self.choices);
         for optional in 0..self.plan.optional_at(node.level) {
-            let used = self.shape.count_used(&node.config, optional);
-            let member = self.plan.optional[optional].members.get(used);
-            if let Some(&(_, operation)) = member.filter(|(first, _)| *first <= node.level) {
+            if let Some(operation) = self.next_member(node, optional) {
                 choices.push((self.plan.rank_of[operation as usize], operation, Some(optional)));
             }
         }
-        let done = self.shape.done(&node.config);
-        let pending = self.window.other_slots.iter().zip(done).map(|(others, done)| others & !done);
-        for slot in slots_of(pending) {
-            let operation = self.window.operation[slot];
+        for operation in self.pending(node) {
             choices.push((self.plan.rank_of[operation as usize], operation, None));
         }
         choices.sort_unstable_by(|one, other| other.cmp(one));
@@ -69,8 +64,23 @@ impl<M: Model> Search<'_, M> {
         Ok(None)
     }
 
+    /// Returns the earliest operation of an optional class that a node has not used, if one is available.
+    pub(super) fn next_member(&self, node: &Node, optional: usize) -> Option<u32> {
+        let used = self.shape.count_used(&node.config, optional);
+        let &(first_level, operation) = self.plan.optional[optional].members.get(used)?;
+        (first_level <= node.level).then_some(operation)
+    }
+
+    /// Returns the pending operations that are not pure, and that a node has not linearized. The window must be at
+    /// the node's level.
+    pub(super) fn pending(&self, node: &Node) -> impl Iterator<Item = u32> {
+        let done = self.shape.done(&node.config);
+        let pending = self.window.other_slots.iter().zip(done).map(|(others, done)| others & !done);
+        slots_of(pending).map(|slot| self.window.operation[slot])
+    }
+
     /// Generates the successor in which `operation` is linearized next.
-    fn linearize(
+    pub(super) fn linearize(
         &mut self,
         node: &Node,
         operation: u32,
@@ -106,12 +116,16 @@ impl<M: Model> Search<'_, M> {
         if next != state {
             self.try_all_pure()?;
         }
+        self.finish_draft(node, is_quiet && self.draft.steps.len() == 1)
+    }
+
+    /// Stores the draft as a successor of `node`, on a later level if it has linearized the returning operation.
+    pub(super) fn finish_draft(&mut self, node: &Node, is_idle: bool) -> Result<Option<u32>, Limit> {
         let slot = self.plan.slot_of[self.plan.levels[node.level].target as usize];
         if self.shape.is_done(&self.draft.config, slot) {
             self.shape.clear(&mut self.draft.config, slot);
             return self.arrive(node.level + 1, node.trail);
         }
-        let is_idle = is_quiet && self.draft.steps.len() == 1;
         self.keep(node.level, node.trail, is_idle);
         Ok(None)
     }

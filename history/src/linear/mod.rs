@@ -13,6 +13,7 @@ mod classes;
 mod configs;
 mod expand;
 pub(crate) mod groups;
+mod lazy;
 mod minimize;
 mod pair;
 mod parts;
@@ -55,6 +56,13 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
     /// operation that never returned is ignored.
     #[must_use]
     fn is_pure(_op: &Self::Op, _ret: Option<&Self::Ret>) -> bool {
+        false
+    }
+
+    /// Whether an operation is probably pure. The search of a model with slow steps tries it first. A wrong guess
+    /// costs only time, and the answer may change during a search.
+    #[must_use]
+    fn seems_pure(_op: &Self::Op) -> bool {
         false
     }
 

@@ -1,6 +1,7 @@
 //! The search over configurations, level by level. Three strategies take turns, each time for twice as long:
 //!
-//! * *Dive* is depth-first, and usually finds a linearization at once.
+//! * *Dive* is depth-first, and usually finds a linearization at once. For a model with slow steps, it is
+//!   `lazy`.
 //! * *Sweep* is a widening beam search that prefers configurations with few optional operations used. A dive
 //!   notices only many levels later that it used them too early.
 //! * *Wide* is breadth-first. It refutes a history with the memory of one level.
@@ -15,6 +16,7 @@ use std::time::Instant;
 use super::classes::{Class, Classes, Member};
 use super::configs::{Configs, NULL, Shape};
 use super::expand::{Choice, Draft, Node};
+use super::lazy::Attempts;
 use super::pair::{SOLO_STEPS, decide_as_pair};
 use super::parts::decide_groups;
 use super::plan::{Plan, Window};
@@ -27,8 +29,9 @@ const STEPS_PER_CHECK: u64 = 1024;
 /// The number of configurations in the first dive, in addition to one per level.
 const FIRST_DIVE: u64 = 4096;
 
-/// The same for a model with slow steps. It cannot afford the many states that the other strategies try.
-const FIRST_SLOW_DIVE: u64 = 1 << 18;
+/// The attempts of a lazy dive that count as one configuration. An attempt is a single step, and the other strategies
+/// try many states that a model with slow steps cannot afford. Unit tests need turns that end within a few steps.
+const ATTEMPTS_PER_VISIT: u64 = if cfg!(test) { 2 } else { 64 };
 
 /// The beam width of the first sweep. A width of one would mostly repeat the first dive.
 const FIRST_SWEEP: u64 = 4;
@@ -68,7 +71,7 @@ pub(super) fn search<M: Model>(
     limits: &Limits<'_>,
 ) -> (Decision, u64) {
     let plan = Plan::new(classes, members);
-    let first = if M::has_slow_steps() { FIRST_SLOW_DIVE } else { FIRST_DIVE } + plan.levels.len() as u64;
+    let first = FIRST_DIVE + plan.levels.len() as u64;
     let mut search = Search::new(&plan, states, limits, Turn::of(&Strategy::ALL, first));
     match search.resume(SOLO_STEPS) {
         Some(decision) => (decision, search.steps),
@@ -87,6 +90,8 @@ pub(super) struct Search<'a, M: Model> {
     spare: Vec<LevelConfigs>,
     /// The stack of the depth-first search: every configuration that may still be unexpanded, newest last.
     stack: Vec<(u32, u32)>,
+    /// Takes the place of the stack for a model with slow steps.
+    pub(super) attempts: Attempts,
     /// All unexpanded configurations are in levels `lowest..=highest`.
     lowest: usize,
     highest: usize,
@@ -195,6 +200,7 @@ impl<'a, M: Model> Search<'a, M> {
             levels: std::iter::repeat_with(|| None).take(plan.levels.len()).collect(),
             spare: Vec::new(),
             stack: Vec::new(),
+            attempts: Attempts::default(),
             lowest: 0,
             highest: 0,
             turn,
@@ -230,9 +236,27 @@ impl<'a, M: Model> Search<'a, M> {
             }
         }
         while self.steps < until {
-            let strategy = self.turn.next();
-            let Some((level, id)) = self.next(strategy) else { return Ok(Some(Found::NoOrder)) };
-            if let Some(trail) = self.visit(level, id)? {
+            let found = match self.turn.next() {
+                Strategy::Dive if M::has_slow_steps() => self.dive_lazily()?,
+                strategy => match self.next(strategy) {
+                    Some((level, id)) => self.visit(level, id)?.map(Found::Order),
+                    None => Some(Found::NoOrder),
+                },
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Makes the next few attempts. Those of a configuration that is expanded or dominated by now are void.
+    fn dive_lazily(&mut self) -> Result<Option<Found>, Limit> {
+        for _ in 0..ATTEMPTS_PER_VISIT {
+            let Some(attempt) = self.attempts.pop() else { return Ok(Some(Found::NoOrder)) };
+            if self.needs_expanding(attempt.level, attempt.id)
+                && let Some(trail) = self.attempt(&self.node(attempt.level, attempt.id), attempt)?
+            {
                 return Ok(Some(Found::Order(trail)));
             }
         }
@@ -260,13 +284,15 @@ impl<'a, M: Model> Search<'a, M> {
 
     fn next_of_dive(&mut self) -> Option<(usize, u32)> {
         while let Some((level, id)) = self.stack.pop() {
-            let level = level as usize;
-            let needs_expanding = |at: &LevelConfigs| at.known.needs_expanding(id);
-            if self.levels[level].as_deref().is_some_and(needs_expanding) {
-                return Some((level, id));
+            if self.needs_expanding(level as usize, id) {
+                return Some((level as usize, id));
             }
         }
         None
+    }
+
+    fn needs_expanding(&self, level: usize, id: u32) -> bool {
+        self.levels[level].as_ref().is_some_and(|at| at.known.needs_expanding(id))
     }
 
     fn next_of_sweep(&mut self) -> Option<(usize, u32)> {
@@ -307,11 +333,21 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     fn visit(&mut self, level: usize, id: u32) -> Result<Option<u32>, Limit> {
-        let known =
-            &mut self.levels[level].as_mut().expect("the level of a queued configuration exists").known;
-        known.set_expanded(id);
-        let (config, trail, is_idle) = (known.config(id).to_vec(), known.trail(id), known.is_idle(id));
-        self.expand(&Node { level, config, trail, is_idle })
+        self.set_expanded(level, id);
+        self.expand(&self.node(level, id))
+    }
+
+    pub(super) fn set_expanded(&mut self, level: usize, id: u32) {
+        self.levels[level]
+            .as_mut()
+            .expect("the level of a queued configuration exists")
+            .known
+            .set_expanded(id);
+    }
+
+    fn node(&self, level: usize, id: u32) -> Node {
+        let known = &self.levels[level].as_ref().expect("the level of a queued configuration exists").known;
+        Node { level, config: known.config(id).to_vec(), trail: known.trail(id), is_idle: known.is_idle(id) }
     }
 
     /// Stores the draft unless a known configuration dominates it.
@@ -320,7 +356,11 @@ impl<'a, M: Model> Search<'a, M> {
         let before = at.known.bytes();
         let Some(id) = at.known.insert(self.shape, &self.draft.config, is_idle) else { return };
         at.todo.push((Reverse(self.shape.count_all_used(&self.draft.config)), id));
-        self.stack.push((u32::try_from(level).expect("fewer levels than operations"), id));
+        if M::has_slow_steps() {
+            self.attempts.add(level, id, level > self.best.0);
+        } else {
+            self.stack.push((u32::try_from(level).expect("fewer levels than operations"), id));
+        }
         self.level_bytes += at.known.bytes() - before;
         self.highest = self.highest.max(level);
         let trail = self.steps_taken(trail);
@@ -363,7 +403,8 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// Returns the memory that the search holds. Its tables grow by doubling, so they count twice.
     pub(super) fn bytes(&self) -> usize {
-        self.states.bytes + 2 * (self.level_bytes + 8 * (self.trails.len() + self.stack.len()))
+        let queued = self.attempts.bytes() + 8 * self.stack.len();
+        self.states.bytes + 2 * (self.level_bytes + 8 * self.trails.len() + queued)
     }
 
     fn stuck(&self) -> Stuck {

@@ -99,6 +99,55 @@ fn paired_searches_are_complete_and_independent_of_thread_count() {
     }
 }
 
+/// A register with slow steps, which mistakes a write of 0 for a read.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Slow(Register<u8>);
+
+impl Model for Slow {
+    type Op = RegisterOp<u8>;
+    type Ret = RegisterRet<u8>;
+
+    fn step(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> Option<Self> {
+        self.0.step(op, ret).map(Slow)
+    }
+
+    fn seems_pure(op: &Self::Op) -> bool {
+        matches!(op, RegisterOp::Read | RegisterOp::Write(0))
+    }
+
+    fn has_slow_steps() -> bool {
+        true
+    }
+}
+
+#[test]
+fn a_lazy_dive_loses_no_linearization_alone_or_in_turns() {
+    let mut rng = Pcg64::seed_from_u64(19);
+    let stop = AtomicBool::new(false);
+    let deadline = Instant::now() + Duration::from_secs(24 * 3600);
+    let limits = Limits { steps: u64::MAX, deadline, memory_bytes: 1 << 30, stop: &stop };
+    let initial = Slow(Register(0));
+    let rounds = HISTORIES / 4;
+    let mut valid = 0;
+    for _ in 0..rounds {
+        let trace = history(&mut rng);
+        let expected = all_orders(&initial, &trace);
+        valid += u64::from(expected);
+        let (classes, members) = Classes::of(&initial, &trace);
+        let plan = Plan::new(&classes.all, &members);
+        for strategies in [&[Strategy::Dive][..], &Strategy::ALL, &[Strategy::Sweep, Strategy::Dive]] {
+            let mut states = States::new(&initial, &trace);
+            let mut search = Search::new(&plan, &mut states, &limits, Turn::of(strategies, 1));
+            match search.resume(u64::MAX).expect("the search terminates") {
+                Decision::Order(order) => assert_eq!(replay(&initial, &trace, &order), Ok(()), "{trace:#?}"),
+                Decision::NoOrder(_) => assert!(!expected, "{strategies:?} missed an order: {trace:#?}"),
+                Decision::GaveUp(limit, _) => panic!("{limit:?} at {trace:#?}"),
+            }
+        }
+    }
+    assert!(valid * 4 > rounds && valid * 4 < rounds * 3, "{valid} of {rounds} are valid");
+}
+
 #[test]
 fn switching_strategies_loses_no_linearization() {
     let rounds = std::env::var("ORDEAL_HISTORIES").ok().and_then(|count| count.parse().ok());
