@@ -181,6 +181,14 @@ impl<'a> Objects<'a> {
         if !objects.values().flatten().any(|op| observed::by_op(op, model)) {
             analysis.mark_unknown(NOTHING_OBSERVED);
         }
+        // These models describe one key, and cannot say what such an operation does to the others.
+        if !matches!(model, ModelKind::Txn | ModelKind::Etcd | ModelKind::Watch)
+            && self.ops.iter().any(|op| op.key.is_some())
+            && let Some(op) = self.ops.iter().find(|op| op.key.is_none() && op.ok().is_some())
+        {
+            analysis
+                .mark_unknown(&format!("#{} has no key although others do, so it may affect any key", op.id));
+        }
         Ok(Analysis { counts, keys: objects.len(), warnings, ..analysis })
     }
 
