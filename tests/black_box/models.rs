@@ -53,7 +53,8 @@ fn a_model_decides_whether_a_history_is_linearizable() {
         ("reply['result'] += 1", 10),
         ("reply['result'] = None", 10),
         ("reply = reply if last < BASE + 3 else None", 10),
-        ("del reply['result']", 0),
+        ("if request['f'] == 'take': del reply['result']", 0),
+        ("del reply['result']", 11),
     ] {
         example.write("model.py", &model(fault));
         example.run("check latest").exits(code);

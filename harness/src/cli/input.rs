@@ -25,7 +25,7 @@ use ordeal_results::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
 use ordeal_results::verdict::histories::RunHistory;
 use ordeal_results::verdict::{Observations, histories};
 use ordeal_system::external::FILE_NAME;
-use ordeal_workload::own_check::OwnHistory;
+use ordeal_workload::own_check::{Objects, OwnHistory};
 
 use super::own_program::{ModelChoice, Program, Role};
 use super::watchdog::Watchdog;
@@ -85,6 +85,8 @@ pub(super) struct Subject {
     pub(super) runs_checker: bool,
     /// The model or the checker that the flags name, which replaces every other check.
     pub(super) program: Option<(Role, Program)>,
+    /// Whether `--independent no` joins the keys for such a model.
+    pub(super) objects: Objects,
     /// A warning that only such a program needs.
     pub(super) key_guess: Option<&'static str>,
     pub(super) watchdog: Watchdog,
@@ -204,7 +206,8 @@ impl HistoryArgs {
         pipeline.final_from_ns = run.as_ref().map(histories::final_from_ns);
         pipeline.budget = watchdog.budget();
         let program = Some((role, program.clone()));
-        Ok(Subject { program, key_guess, ..Subject::new(what, pipeline, run, watchdog) })
+        let objects = if self.independent == Some(false) { Objects::One } else { Objects::PerKey };
+        Ok(Subject { program, objects, key_guess, ..Subject::new(what, pipeline, run, watchdog) })
     }
 
     /// Refuses the flags that the user's program would not get.
@@ -269,6 +272,7 @@ impl Subject {
             own: None,
             runs_checker: false,
             program: None,
+            objects: Objects::PerKey,
             key_guess: None,
             watchdog,
         }
@@ -291,8 +295,9 @@ impl Subject {
     pub(super) fn check_in_memory(&self) -> Result<Checked, Failure> {
         if let Some((role, program)) = &self.program {
             let started = Instant::now();
-            let history = OwnHistory::read(&self.pipeline).map_err(|error| self.failure(error))?;
-            let mut analysis = program.check(*role, history, &self.pipeline, started)?;
+            let check = program.to_check(*role, self.objects);
+            let history = OwnHistory::read(&self.pipeline, &check).map_err(|error| self.failure(error))?;
+            let mut analysis = program.check(&check, history, &self.pipeline, started)?;
             analysis
                 .warnings
                 .extend(self.key_guess.map(|guess| format!("{}: {guess}", printable(&self.name))));

@@ -10,7 +10,7 @@ use ordeal_base::units::millis;
 use ordeal_history::check::{Analysis, Pipeline};
 use ordeal_history::models::ModelKind;
 use ordeal_lab::sandbox::command::Launch;
-use ordeal_workload::own_check::{OwnCheck, OwnHistory};
+use ordeal_workload::own_check::{Objects, OwnCheck, OwnHistory};
 
 use super::{Failure, set_up_error};
 
@@ -102,19 +102,27 @@ impl Program {
         (!Path::new(file).is_file()).then_some(file.as_str())
     }
 
+    /// Returns the check that runs it in a role.
+    pub(super) fn to_check(&self, role: Role, objects: Objects) -> OwnCheck {
+        // The program then dies with this process, which may end at any time when it is past a limit.
+        let command = Launch::default().wrap(&self.command(role));
+        match role {
+            Role::Model => OwnCheck::Model(command, objects),
+            Role::Checker => OwnCheck::Checker(command),
+        }
+    }
+
     /// Checks a history whose reading began at `started`.
     pub(super) fn check(
         &self,
-        role: Role,
+        check: &OwnCheck,
         history: OwnHistory,
         pipeline: &Pipeline,
         started: Instant,
     ) -> Result<Analysis, Failure> {
-        // The program then dies with this process, which may end at any time when it is past a limit.
-        let command = Launch::default().wrap(&self.command(role));
-        let check = match role {
-            Role::Model => OwnCheck::Model(command),
-            Role::Checker => OwnCheck::Checker(command),
+        let role = match check {
+            OwnCheck::Model(..) => Role::Model,
+            OwnCheck::Checker(_) => Role::Checker,
         };
         let mut pipeline = pipeline.clone();
         pipeline.budget.time = pipeline.budget.time.saturating_sub(started.elapsed());

@@ -10,7 +10,7 @@ use ordeal_history::Budget;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::check::{Analysis, Checked, Pipeline};
 use ordeal_history::display::{Row, Status, Timeline};
-use ordeal_history::formats::{Format, Input};
+use ordeal_history::formats::{Format, Input, JsonValue, UntypedOperation};
 use ordeal_history::models::ModelKind;
 use ordeal_system::op::{Completion, Op};
 use serde_json::Value;
@@ -63,8 +63,37 @@ pub struct Operation {
     pub is_final: bool,
     /// Whether its error does not count against the system.
     pub is_error_expected: bool,
-    /// Whether its result only repeats its argument, which is how Jepsen acknowledges a write.
-    pub is_echo: bool,
+}
+
+impl From<&Operation> for UntypedOperation {
+    fn from(operation: &Operation) -> UntypedOperation {
+        let Operation { op, invoked_ns, returned_ns, .. } = operation;
+        let (status, result, error) = match &operation.completion {
+            Completion::Ok(result) => (Status::Ok, result.into(), ""),
+            Completion::Answered(..) => (Status::Ok, JsonValue::Null, ""),
+            Completion::Failed(error) => (Status::Failed, JsonValue::Null, &**error),
+            Completion::Unknown(error) => (Status::Unknown, JsonValue::Null, &**error),
+        };
+        UntypedOperation {
+            id: operation.id,
+            client: operation.process,
+            function: op.f.clone(),
+            key: JsonValue::from(&op.key),
+            key_name: (!op.key.is_null()).then(|| op.key.to_string()),
+            argument: JsonValue::from(&op.value),
+            status,
+            result,
+            is_echo: false,
+            error: error.to_owned(),
+            invoked_ns: *invoked_ns,
+            returned_ns: *returned_ns,
+            written_invoked_ns: Some(*invoked_ns),
+            written_returned_ns: *returned_ns,
+            fields: Vec::new(),
+            node: operation.node.clone(),
+            is_final: operation.is_final,
+        }
+    }
 }
 
 impl Recording {
@@ -165,7 +194,6 @@ fn read(path: &Path) -> anyhow::Result<Vec<Operation>> {
                 node: None,
                 is_final: line["final?"] == true,
                 is_error_expected: false,
-                is_echo: false,
             });
             continue;
         }

@@ -9,9 +9,9 @@ use ordeal_history::check::{Analysis, CheckError, Pipeline, Violation};
 use ordeal_history::display::{Status, shortened};
 use ordeal_history::formats::{UntypedHistory, UntypedOperation};
 use ordeal_history::{Counts, Verdict};
-use ordeal_system::op::{Completion, Op};
 
-use super::{Operation, process, process_model};
+pub use super::process_model::Objects;
+use super::{process, process_model};
 
 /// The limit on what a program says.
 const SENTENCE_CHARS_MAX: usize = 2_000;
@@ -20,14 +20,14 @@ const SENTENCE_CHARS_MAX: usize = 2_000;
 #[derive(Debug)]
 pub enum OwnCheck {
     /// It answers the steps of a search.
-    Model(Command),
+    Model(Command, Objects),
     /// It reads the whole history.
     Checker(Command),
 }
 
 /// The operations of a file, as a program gets them.
 pub struct OwnHistory {
-    operations: Vec<Operation>,
+    operations: Vec<UntypedOperation>,
     counts: Counts,
     keys: usize,
     warnings: Vec<String>,
@@ -36,12 +36,22 @@ pub struct OwnHistory {
 }
 
 impl OwnHistory {
-    /// Reads the operations on the pipeline's keys.
-    pub fn read(pipeline: &Pipeline) -> Result<OwnHistory, CheckError> {
+    /// Reads the operations on the pipeline's keys, for the program of this check.
+    pub fn read(pipeline: &Pipeline, check: &OwnCheck) -> Result<OwnHistory, CheckError> {
         let UntypedHistory { mut operations, warnings, incompleteness, .. } =
             pipeline.input.load_untyped()?;
         if !pipeline.keys.is_empty() {
             pipeline.require_keys(operations.iter().filter_map(|it| it.key_name.clone()))?;
+            let joins_keys = |operation: &&UntypedOperation| {
+                operation.key_name.is_none() && operation.status != Status::Failed
+            };
+            if let (OwnCheck::Model(..), Some(operation)) = (check, operations.iter().find(joins_keys)) {
+                return Err(CheckError::Options(format!(
+                    "#{} ({}) has no key, so the keys cannot be checked apart\nhint: leave out --key",
+                    operation.id,
+                    printable(&operation.function)
+                )));
+            }
             operations.retain(|it| it.key_name.as_ref().is_some_and(|key| pipeline.selects(key)));
         }
         let mut counts = Counts { operations: operations.len(), ..Counts::default() };
@@ -53,9 +63,8 @@ impl OwnHistory {
             }
         }
         let keys = operations.iter().map(|it| &it.key_name).collect::<HashSet<_>>().len();
-        let mut operations = Vec::from_iter(operations.into_iter().map(convert));
         // The key-value history of a run does not mark its final reads.
-        for operation in operations.iter_mut().filter(|it| it.op.f == "read") {
+        for operation in operations.iter_mut().filter(|it| it.function == "read") {
             operation.is_final |=
                 pipeline.final_from_ns.is_some_and(|from_ns| operation.invoked_ns >= from_ns);
         }
@@ -68,7 +77,9 @@ impl OwnCheck {
     pub fn run(&self, history: OwnHistory, pipeline: &Pipeline) -> anyhow::Result<Analysis> {
         let OwnHistory { operations, counts, keys, warnings, incompleteness } = history;
         let mut analysis = match self {
-            OwnCheck::Model(command) => process_model::check(command, &operations, pipeline.budget)?,
+            OwnCheck::Model(command, objects) => {
+                process_model::check(command, &operations, *objects, pipeline.budget)?
+            }
             OwnCheck::Checker(command) => {
                 process::check(command, &operations, &pipeline.consistency_models, pipeline.budget)?
             }
@@ -77,12 +88,12 @@ impl OwnCheck {
         if let Some(id) = analysis.counterexample.iter().find(|id| !ids.contains(id)) {
             bail!("the checker names the operation #{id}, which the history does not have");
         }
-        if analysis.verdict == Verdict::Valid {
-            if let Some(reason) = incompleteness {
-                analysis = Analysis::new(Verdict::Unknown, &reason);
-            } else if counts.ok == 0 {
-                analysis = Analysis::new(Verdict::Unknown, "no operation succeeded, so nothing was tested");
-            }
+        if let Some(reason) = incompleteness
+            && analysis.verdict == Verdict::Valid
+        {
+            analysis = Analysis::new(Verdict::Unknown, &reason);
+        } else if counts.ok == 0 && analysis.verdict != Verdict::Invalid {
+            analysis = Analysis::new(Verdict::Unknown, "no operation succeeded, so nothing was tested");
         }
         analysis.sentence = printable(&shortened(&analysis.sentence, SENTENCE_CHARS_MAX));
         // A checker's violation need not be one of linearizability.
@@ -94,25 +105,5 @@ impl OwnCheck {
         analysis.keys = keys;
         analysis.warnings = warnings;
         Ok(analysis)
-    }
-}
-
-fn convert(operation: UntypedOperation) -> Operation {
-    let completion = match operation.status {
-        Status::Ok => Completion::Ok(operation.result),
-        Status::Failed => Completion::Failed(operation.error),
-        Status::Unknown => Completion::Unknown(operation.error),
-    };
-    Operation {
-        id: operation.id,
-        process: operation.client.into(),
-        op: Op::new(&operation.function, operation.argument).on(operation.key),
-        completion,
-        invoked_ns: operation.invoked_ns,
-        returned_ns: if operation.status == Status::Unknown { None } else { operation.returned_ns },
-        node: operation.node,
-        is_final: operation.is_final,
-        is_error_expected: false,
-        is_echo: operation.is_echo,
     }
 }

@@ -11,6 +11,8 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use ordeal_base::text::{printable, quote_tail};
 use ordeal_history::check::Analysis;
 use ordeal_history::check::isolation::ConsistencyModel;
+use ordeal_history::display::Status;
+use ordeal_history::formats::UntypedOperation;
 use ordeal_history::{Budget, Verdict};
 use ordeal_lab::clocks::Speed;
 use ordeal_system::external::child::{LineProcess, REPLY_TIMEOUT, copy};
@@ -21,7 +23,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::process_model::ProcessModel;
-use super::{Checker, Context, Generator, Operation, Recording, Setup, Workload};
+use super::{Checker, Context, Generator, Recording, Setup, Workload};
 
 /// How much a checker may print to stdout.
 const REPLY_BYTES_MAX: u64 = 16 << 20;
@@ -148,7 +150,8 @@ impl Request {
 
 impl Checker for ProcessChecker {
     fn check(&self, history: &Recording) -> anyhow::Result<Analysis> {
-        check(&self.0, &history.operations()?, &history.consistency_models, history.budget)
+        let operations = Vec::from_iter(history.operations()?.iter().map(UntypedOperation::from));
+        check(&self.0, &operations, &history.consistency_models, history.budget)
             .map_err(|error| anyhow!("{error:#}\n{CHECKER_HINT}"))
     }
 }
@@ -156,7 +159,7 @@ impl Checker for ProcessChecker {
 /// Checks operations with this program as the checker.
 pub(super) fn check(
     command: &Command,
-    operations: &[Operation],
+    operations: &[UntypedOperation],
     models: &[ConsistencyModel],
     budget: Budget,
 ) -> anyhow::Result<Analysis> {
@@ -165,7 +168,7 @@ pub(super) fn check(
 
 fn run_checker(
     command: &Command,
-    operations: &[Operation],
+    operations: &[UntypedOperation],
     models: &[ConsistencyModel],
     budget: Budget,
 ) -> anyhow::Result<Analysis> {
@@ -203,15 +206,31 @@ fn run_checker(
 }
 
 /// Writes one line for each operation, with its invocation and its completion.
-fn write_input(operations: &[Operation]) -> anyhow::Result<File> {
+fn write_input(operations: &[UntypedOperation]) -> anyhow::Result<File> {
     let mut input = BufWriter::new(tempfile::tempfile()?);
-    for it in operations {
-        let mut line = describe(&it.op, &it.completion);
-        (line["id"], line["process"], line["node"]) =
-            (it.id.into(), it.process.into(), it.node.clone().into());
-        (line["invoked"], line["returned"], line["final"]) =
-            (it.invoked_ns.into(), it.returned_ns.into(), it.is_final.into());
-        writeln!(input, "{line}")?;
+    for operation in operations {
+        let UntypedOperation { key, argument, result, .. } = operation;
+        let (outcome, returned_ns, error) = match operation.status {
+            Status::Ok => ("ok", operation.returned_ns, None),
+            Status::Failed => ("fail", operation.returned_ns, Some(&operation.error)),
+            Status::Unknown => ("unknown", None, Some(&operation.error)),
+        };
+        let facts = json!({
+            "id": operation.id,
+            "process": operation.client,
+            "f": operation.function,
+            "outcome": outcome,
+            "error": error,
+            "node": operation.node,
+            "invoked": operation.invoked_ns,
+            "returned": returned_ns,
+            "final": operation.is_final,
+        })
+        .to_string();
+        // A `Value` would round and reorder the history's own values.
+        let fields = operation.all_fields();
+        let values = format!(r#""key":{key},"value":{argument},"result":{result},"fields":{fields}"#);
+        writeln!(input, "{{{values},{}", &facts[1..])?;
     }
     Ok(input.into_inner()?)
 }

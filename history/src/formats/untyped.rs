@@ -5,13 +5,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::detect::Detected;
 use super::jepsen::line::{Function, Kind, Line, is_nemesis};
 use super::jepsen::operations::Op;
 use super::jepsen::{self, Lines};
-use super::{Form, Format, FormatError, Input};
+use super::{Form, Format, FormatError, Input, JsonValue};
 use crate::display::Status;
 use crate::operation::{Answer, Call, Operation, Outcome};
 
@@ -29,24 +29,23 @@ pub struct UntypedHistory {
 
 /// An operation whose function need not be one of a built-in model.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct UntypedOperation {
     /// The id, which is unique within the history.
     pub id: u64,
     /// The client that invoked it.
-    pub client: u32,
+    pub client: u64,
     /// The function's name, such as `enqueue`.
     pub function: String,
-    /// The key, or null if the history has no keys.
-    pub key: Value,
-    /// The key as `--key` names it.
+    /// The key, or null if it has none.
+    pub key: JsonValue,
+    /// The key as `--key` names it. Equal keys have equal names.
     pub key_name: Option<String>,
     /// The value of the invocation.
-    pub argument: Value,
+    pub argument: JsonValue,
     /// Whether it succeeded, failed or has an unknown outcome.
     pub status: Status,
     /// The value of a successful completion.
-    pub result: Value,
+    pub result: JsonValue,
     /// Whether the result only repeats the argument, which is how Jepsen acknowledges a write.
     pub is_echo: bool,
     /// The error of the completion, or else empty.
@@ -55,6 +54,12 @@ pub struct UntypedOperation {
     pub invoked_ns: u64,
     /// The time of the completion, if there is one.
     pub returned_ns: Option<u64>,
+    /// The time of the invocation as the file has it. `invoked_ns` is adjusted to follow the order of the lines.
+    pub written_invoked_ns: Option<u64>,
+    /// The same for the completion.
+    pub written_returned_ns: Option<u64>,
+    /// The other fields of the invocation and the completion. If both have a field, the completion's counts.
+    pub fields: Vec<(String, JsonValue)>,
     /// The node that the client called, if the history names it.
     pub node: Option<String>,
     /// Whether the history marks it as final, as it does the reads after the last fault.
@@ -72,6 +77,15 @@ struct Pairs {
     have_results: bool,
     /// A value is no pair, or a completion changes the first element.
     have_exceptions: bool,
+}
+
+impl UntypedOperation {
+    /// Returns its other fields and its node as one object.
+    #[must_use]
+    pub fn all_fields(&self) -> JsonValue {
+        let node = self.node.clone().map(|node| ("node".to_owned(), JsonValue::Text(node)));
+        JsonValue::Object(self.fields.iter().cloned().chain(node).collect())
+    }
 }
 
 impl Input {
@@ -133,8 +147,12 @@ impl Pairs {
         let mut pending: HashMap<Form, Form> = HashMap::new();
         let mut line = Line::default();
         while lines.read(&mut line).unwrap_or(false) {
-            if is_nemesis(&line.process) || line.other("key").is_some() {
+            if is_nemesis(&line.process) {
                 continue;
+            }
+            // A history that has a field for its keys does not also put them into pairs.
+            if line.other("key").is_some() {
+                return Pairs::default();
             }
             line.nest_cas(Function::of(&line.f));
             let is_key = |form: &Form| !matches!(form, Form::Nil | Form::Vector(_) | Form::Map(_));
@@ -167,27 +185,42 @@ impl Pairs {
 /// Converts an operation of one of Jepsen's formats. `line` is its completion.
 fn of_entries(op: &Op, line: &Line) -> UntypedOperation {
     let repeats_argument = op.ok().is_some_and(|result| !result.is_nil() && result.equals(&op.argument));
-    // Some tools copy the result of a read into its invocation.
-    let is_copied = repeats_argument && op.function == Function::Read;
     UntypedOperation {
         id: op.id,
-        client: op.client,
+        client: op.client.into(),
         function: op
             .f
             .name()
             .map_or_else(|| op.f.to_string(), |name| name.trim_start_matches(':').to_owned()),
-        key: op.key.as_ref().map_or(Value::Null, to_json),
+        key: op.key.as_ref().map_or(JsonValue::Null, JsonValue::of),
         key_name: op.key.as_ref().map(Form::to_value),
-        argument: if is_copied { Value::Null } else { to_json(&op.argument) },
+        argument: JsonValue::of(&op.argument),
         status: op.status,
-        result: to_json(&op.result),
+        result: JsonValue::of(&op.result),
         is_echo: repeats_argument && !Function::of(&op.f).has_result(),
         error: line.other("error").map(Form::to_value).unwrap_or_default(),
         invoked_ns: op.invoked_ns.unwrap_or_default(),
         returned_ns: op.returned_ns,
+        written_invoked_ns: op.invocation.as_ref().and_then(|invocation| invocation.time_ns),
+        written_returned_ns: line.time_ns,
+        fields: other_fields(op, line),
         node: op.node().map(String::from),
         is_final: op.final_mark == Some(true),
     }
+}
+
+/// Returns the fields of an operation's lines that are neither its key nor Ordeal's own notes.
+fn other_fields(op: &Op, completion: &Line) -> Vec<(String, JsonValue)> {
+    let mut fields: Vec<(String, JsonValue)> = Vec::new();
+    let invoked = op.invocation.iter().flat_map(|line| &line.others);
+    for (name, form) in invoked.chain(&completion.others) {
+        // The matcher has taken the node from its line.
+        if name != "key" && name != "node" && !name.starts_with("ordeal/") {
+            fields.retain(|(earlier, _)| earlier != name);
+            fields.push((name.clone(), JsonValue::of(form)));
+        }
+    }
+    fields
 }
 
 /// A function that has real results may return its argument by chance, as a get-and-set does. Only `false`, the result of
@@ -195,7 +228,11 @@ fn of_entries(op: &Op, line: &Line) -> UntypedOperation {
 fn unmark_coincidences(operations: &mut [UntypedOperation]) {
     let mut with_results = HashSet::new();
     for operation in operations.iter().filter(|it| it.status == Status::Ok) {
-        if operation.result != operation.argument && operation.result != false {
+        let is_refusal = operation.result == JsonValue::Bool(false);
+        if !is_refusal
+            && !operation.result.matches(&operation.argument)
+            && !with_results.contains(&operation.function)
+        {
             with_results.insert(operation.function.clone());
         }
     }
@@ -207,18 +244,18 @@ fn unmark_coincidences(operations: &mut [UntypedOperation]) {
 /// Converts an operation of Ordeal's own formats, whose keys and values are strings.
 fn of_typed(operation: &Operation, final_times: &[u64]) -> UntypedOperation {
     let (function, argument) = match &operation.call {
-        Call::Read => ("read", Value::Null),
+        Call::Read => ("read", json!(null)),
         Call::Write(value) => ("write", json!(value)),
         Call::Append(value) => ("append", json!(value)),
         Call::Cas { expected, new } => ("cas", json!([expected, new])),
-        Call::Delete => ("delete", Value::Null),
+        Call::Delete => ("delete", json!(null)),
         Call::Txn(txn) => ("txn", json!(txn)),
     };
     let result = match operation.answer() {
-        None | Some(Answer::Done) => Value::Null,
+        None | Some(Answer::Done) => json!(null),
         Some(Answer::Value(value)) => json!(value),
-        Some(Answer::CasDone) => Value::Bool(true),
-        Some(Answer::CasFailed(_) | Answer::CasFailedAbsent) => Value::Bool(false),
+        Some(Answer::CasDone) => json!(true),
+        Some(Answer::CasFailed(_) | Answer::CasFailedAbsent) => json!(false),
         Some(Answer::Txn(results)) => json!(results),
     };
     let (status, error) = match &operation.returned {
@@ -227,49 +264,26 @@ fn of_typed(operation: &Operation, final_times: &[u64]) -> UntypedOperation {
         Some((_, Outcome::Unknown(error))) => (Status::Unknown, error.clone()),
         None => (Status::Unknown, String::new()),
     };
+    let returned_ns = operation.returned.as_ref().map(|(time_ns, _)| *time_ns);
     UntypedOperation {
         id: operation.id.0,
-        client: operation.client.0,
+        client: operation.client.0.into(),
         function: function.to_owned(),
-        key: Value::from(&*operation.key),
+        key: JsonValue::Text(operation.key.to_string()),
         key_name: Some(operation.key.to_string()),
-        argument,
+        argument: JsonValue::from(&argument),
         status,
-        result,
+        result: JsonValue::from(&result),
         is_echo: false,
         error,
         invoked_ns: operation.invoked_ns,
-        returned_ns: operation.returned.as_ref().map(|(time_ns, _)| *time_ns),
+        returned_ns,
+        written_invoked_ns: Some(operation.invoked_ns),
+        written_returned_ns: returned_ns,
+        fields: Vec::new(),
         node: operation.node.as_deref().map(str::to_owned),
         is_final: final_times.binary_search(&operation.invoked_ns).is_ok(),
     }
-}
-
-/// Keywords, symbols and characters become strings. A set becomes a list in the order in which a program would sort it.
-fn to_json(form: &Form) -> Value {
-    match form {
-        Form::Nil => Value::Null,
-        Form::Bool(value) => Value::Bool(*value),
-        Form::Int(value) => Value::from(*value),
-        Form::Number(text) => text.parse().map_or_else(|_| Value::from(text.as_str()), Value::Number),
-        Form::Char(char) => Value::from(char.to_string()),
-        Form::Text(text) | Form::Symbol(text) => Value::from(text.as_str()),
-        Form::Keyword(name) => Value::from(name.to_string()),
-        Form::Tagged(_, form) => to_json(form),
-        Form::Vector(parts) => Value::Array(parts.iter().map(to_json).collect()),
-        Form::Set(parts) => {
-            let mut parts = Vec::from_iter(parts);
-            parts.sort_by_cached_key(|part| (part.integer(), name_of(part)));
-            Value::Array(parts.into_iter().map(to_json).collect())
-        }
-        Form::Map(entries) => {
-            Value::Object(entries.iter().map(|(name, value)| (name_of(name), to_json(value))).collect())
-        }
-    }
-}
-
-fn name_of(form: &Form) -> String {
-    form.name().map_or_else(|| format!("{form:#}"), str::to_owned)
 }
 
 #[cfg(test)]
@@ -293,24 +307,28 @@ mod tests {
 
     #[test]
     fn familiar_functions_keep_their_arguments_and_results() {
-        let (operations, _) =
-            read(&[["add", "1", "5"], ["acquire", "nil", "false"], ["read", "nil", "#{10 2}"]]);
-        let found = Value::from_iter(operations.iter().map(|it| json!([it.argument, it.result])));
-        assert_eq!(found, json!([[1, 5], [null, false], [null, [2, 10]]]));
+        let (operations, _) = read(&[
+            ["add", "1", "5"],
+            ["acquire", "nil", "false"],
+            ["read", "nil", "#{10 2}"],
+            ["get", "1", "1"],
+        ]);
+        let found = Vec::from_iter(operations.iter().map(|op| format!("{} {}", op.argument, op.result)));
+        assert_eq!(found, ["1 5", "null false", "null [2,10]", "1 1"]);
     }
 
     #[test]
     fn pairs_have_keys_only_if_the_whole_history_agrees() {
         let push = ["push", "[:a 1]", "[:a 1]"];
         for (other, key, has_warning) in [
-            (["pop", "[:a nil]", "[:a 1]"], json!("a"), false),
-            (["swap", "[:a 2]", "[:a 1]"], json!("a"), true),
-            (["pop", "nil", "[:a 1]"], Value::Null, false),
-            (["swap", "[:b 2]", "[:a 1]"], Value::Null, false),
-            (push, Value::Null, true),
+            (["pop", "[:a nil]", "[:a 1]"], r#""a""#, false),
+            (["swap", "[:a 2]", "[:a 1]"], r#""a""#, true),
+            (["pop", "nil", "[:a 1]"], "null", false),
+            (["swap", "[:b 2]", "[:a 1]"], "null", false),
+            (push, "null", true),
         ] {
             let (operations, warning) = read(&[push, other]);
-            assert_eq!((&operations[0].key, warning.is_some()), (&key, has_warning), "{other:?}");
+            assert_eq!((&*operations[0].key.to_string(), warning.is_some()), (key, has_warning), "{other:?}");
         }
     }
 

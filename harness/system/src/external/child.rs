@@ -65,7 +65,8 @@ impl LineProcess {
         let _ = self.send(request, deadline);
         self.stdout.get_mut().deadline = deadline;
         // Some runtimes begin their output with a byte-order mark.
-        ordeal_history::text::decode(read_line(&mut self.stdout)?.as_bytes())
+        let line = read_line(&mut self.stdout)?;
+        Ok(line.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(line))
     }
 
     /// Closes the child's input, and returns the next line of its output, if one comes.

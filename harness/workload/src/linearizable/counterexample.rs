@@ -18,7 +18,7 @@ const LOST_CANDIDATES_MAX: usize = 64;
 pub(super) struct Counterexample<M> {
     /// Positions in the trace, the culprit first.
     pub(super) positions: Vec<usize>,
-    /// The state at the end of the longest legal order, which refuses the culprit.
+    /// The state at the end of the longest legal order, which refuses the culprit of the search.
     pub(super) last_state: Option<M>,
 }
 
@@ -64,8 +64,7 @@ impl<M: Model> Counterexample<M> {
         {
             positions = minimal;
         }
-        let last_state = if positions[0] == culprit { order.states.pop() } else { None };
-        Counterexample { positions, last_state }
+        Counterexample { positions, last_state: order.states.pop() }
     }
 }
 
@@ -138,7 +137,7 @@ impl<'a, M: Model> Order<'a, M> {
     }
 }
 
-fn apply<M: Model>(state: &M, entry: &Entry<M::Op, M::Ret>) -> Option<M> {
+pub(super) fn apply<M: Model>(state: &M, entry: &Entry<M::Op, M::Ret>) -> Option<M> {
     state.step(&entry.op, entry.returned.as_ref().map(|(_, result)| result))
 }
 

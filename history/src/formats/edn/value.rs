@@ -170,8 +170,12 @@ fn write_char(f: &mut fmt::Formatter<'_>, char: char) -> fmt::Result {
 }
 
 /// Writes a quoted string that is valid in both EDN and JSON.
-fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
+pub(crate) fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     f.write_char('"')?;
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'\\') {
+        f.write_str(text)?;
+        return f.write_char('"');
+    }
     for char in text.chars() {
         match char {
             '"' => f.write_str("\\\"")?,
@@ -184,49 +188,4 @@ fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
         }
     }
     f.write_char('"')
-}
-
-/// Displays a form as JSON. Keywords, symbols and characters become strings, and lists and sets become
-/// arrays.
-pub(crate) struct Json<'a>(pub(crate) &'a Form);
-
-impl fmt::Display for Json<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Form::Nil => f.write_str("null"),
-            Form::Bool(value) => write!(f, "{value}"),
-            Form::Int(value) => write!(f, "{value}"),
-            Form::Number(text) if text.parse::<serde_json::Number>().is_ok() => f.write_str(text),
-            Form::Keyword(name) => write_text(f, name),
-            Form::Text(text) | Form::Number(text) | Form::Symbol(text) => write_text(f, text),
-            Form::Char(char) => write_text(f, char.encode_utf8(&mut [0; 4])),
-            Form::Tagged(_, form) => write!(f, "{}", Json(form)),
-            Form::Set(parts) => {
-                let mut parts = parts.clone();
-                parts.sort_by_cached_key(Form::to_value);
-                Json(&Form::Vector(parts)).fmt(f)
-            }
-            Form::Vector(parts) => {
-                f.write_str("[")?;
-                for (at, part) in parts.iter().enumerate() {
-                    write!(f, "{}{}", if at == 0 { "" } else { "," }, Json(part))?;
-                }
-                f.write_str("]")
-            }
-            Form::Map(entries) => {
-                f.write_str("{")?;
-                for (at, (key, value)) in entries.iter().enumerate() {
-                    let name = key.name().map_or_else(|| key.to_string(), str::to_owned);
-                    write!(
-                        f,
-                        "{}{}:{}",
-                        if at == 0 { "" } else { "," },
-                        Json(&Form::Text(name)),
-                        Json(value)
-                    )?;
-                }
-                f.write_str("}")
-            }
-        }
-    }
 }

@@ -13,7 +13,8 @@ use super::line::{
     SEEN_FIELD,
 };
 use super::order::InOrder;
-use crate::formats::edn::value::{Form, Json};
+use crate::formats::JsonValue;
+use crate::formats::edn::value::Form;
 use crate::formats::{FaultNote, Format, Record, SOLE_KEY};
 use crate::operation::{Answer, Call, ClientId, Event, OpId, Outcome, Value};
 
@@ -59,8 +60,8 @@ impl Shape {
         let others = line.others.into_iter().map(|(name, form)| (as_keyword(Form::Text(name)), form));
         let map = Form::Map(fields.chain(others).collect());
         Ok(match (self, index) {
-            (Shape::Json, 0) => format!("[{}", Json(&map)),
-            (Shape::Json, _) => format!(",\n{}", Json(&map)),
+            (Shape::Json, 0) => format!("[{}", JsonValue::of(&map)),
+            (Shape::Json, _) => format!(",\n{}", JsonValue::of(&map)),
             _ => format!("{map}\n"),
         })
     }

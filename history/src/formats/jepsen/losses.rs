@@ -7,8 +7,9 @@ use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use super::export::Shape;
 use super::line::{Line, is_nemesis};
+use crate::formats::JsonValue;
 use crate::formats::edn::parser::Syntax;
-use crate::formats::edn::value::{Form, Json};
+use crate::formats::edn::value::Form;
 use crate::formats::error::excerpt;
 
 /// The fields that a checker reads and `history.txt` lacks, besides Ordeal's own.
@@ -57,7 +58,7 @@ impl Losses {
             Form::Map(entries) => entries.iter().for_each(|(_, value)| self.add_json(value)),
             Form::Tagged(_, form) => self.add_json(form),
             scalar => {
-                let (json, hash) = (Json(scalar).to_string(), FxBuildHasher.hash_one(scalar));
+                let (json, hash) = (JsonValue::of(scalar).to_string(), FxBuildHasher.hash_one(scalar));
                 let is_integer = matches!(scalar, Form::Number(_))
                     && matches!(Form::parse(&json, Syntax::Json), Some(Form::Int(_)));
                 if is_integer || *self.scalars.entry(FxBuildHasher.hash_one(json)).or_insert(hash) != hash {

@@ -46,6 +46,8 @@ pub(crate) struct Op {
     pub(super) is_amended: bool,
     /// Whether it is a final read, if one of its lines says so.
     pub(crate) final_mark: Option<bool>,
+    /// The line of the invocation without its function and value, if the functions have no known meaning.
+    pub(crate) invocation: Option<Box<Line>>,
     node: Option<Form>,
     has_value: bool,
     has_tuple: bool,
@@ -345,6 +347,7 @@ impl Matcher {
             is_amended: false,
             final_mark: None,
             node: line.take("node"),
+            invocation: self.rules.is_untyped.then(|| Box::new(line.clone())),
             has_value,
             has_tuple,
         }))
@@ -355,7 +358,8 @@ impl Matcher {
         if self.line.kind == Kind::Fail {
             op.status = Status::Failed;
             // A cas that is known to have found another value has a result.
-            if self.rules.is_untyped && self.line.other(FOUND_FIELD).is_some() {
+            let is_cas = Function::of(&op.f) == Function::Cas;
+            if self.rules.is_untyped && is_cas && self.line.other(FOUND_FIELD).is_some() {
                 (op.status, op.result) = (Status::Ok, Form::Bool(false));
             }
             return Ok(());

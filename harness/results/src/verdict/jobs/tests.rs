@@ -33,7 +33,6 @@ fn judged(promise: Promise, end: Option<WaitEnd>, jobs: &str, spans: &[FaultSpan
             node: Some("n3".to_owned()),
             is_final: false,
             is_error_expected: false,
-            is_echo: false,
         });
         for run in 0..runs.parse().unwrap() {
             let node = if run == 0 { "n1" } else { "n2" }.to_owned();

@@ -25,7 +25,6 @@ fn operations(steps: &str) -> Vec<Operation> {
             node: Some(words[0].to_owned()),
             is_final: words.get(4) == Some(&"final"),
             is_error_expected: false,
-            is_echo: false,
         }
     };
     (0..).zip(steps.split(';')).map(operation).collect()
