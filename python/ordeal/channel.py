@@ -21,13 +21,22 @@ class Channel:
         # Only now, so that what was printed earlier and is still buffered goes to stderr too.
         sys.stdout.flush()
         sys.stdout = sys.stderr
+        # A history may hold integers of any length.
+        if hasattr(sys, "set_int_max_str_digits"):
+            sys.set_int_max_str_digits(0)
 
     def __iter__(self) -> Iterator[Any]:
-        # Ordeal writes UTF-8. Guessing the encoding of each line would slow down the steps of a model.
-        return (json.loads(line.decode()) for line in self._input)
+        # Ordeal writes UTF-8 without padding. The checks of `json.loads` would slow down the steps of a model.
+        decode = json.JSONDecoder().raw_decode
+        return (decode(line.decode())[0] for line in self._input)
 
     def send(self, message: object) -> None:
         self._output.write(encode(message))
+        self._output.flush()
+
+    def send_line(self, line: str) -> None:
+        """Sends a message that is already JSON."""
+        self._output.write(line.encode() + b"\n")
         self._output.flush()
 
 
@@ -39,10 +48,19 @@ def channel() -> Channel:
 
 def encode(message: object) -> bytes:
     """Returns one line. Equal messages give equal lines."""
+    return _encode(_SORTING_ENCODER, message).encode() + b"\n"
+
+
+def encode_in_order(value: object) -> str:
+    """Returns compact JSON, in which each dict keeps its order."""
+    return _encode(_ORDERED_ENCODER, value)
+
+
+def _encode(encoder: json.JSONEncoder, value: object) -> str:
     try:
-        return _ENCODER.encode(message).encode() + b"\n"
+        return encoder.encode(value)
     except (TypeError, ValueError) as error:
-        raise TypeError(f"cannot send {message!r:.200} as JSON: {error}") from None
+        raise TypeError(f"cannot send {value!r:.200} as JSON: {error}") from None
 
 
 def _plain(value: object) -> object:
@@ -54,4 +72,5 @@ def _plain(value: object) -> object:
     raise TypeError(f"it has a value of type {type(value).__name__}")
 
 
-_ENCODER = json.JSONEncoder(default=_plain, sort_keys=True, allow_nan=False)
+_ORDERED_ENCODER = json.JSONEncoder(default=_plain, separators=(",", ":"), allow_nan=False)
+_SORTING_ENCODER = json.JSONEncoder(default=_plain, sort_keys=True, allow_nan=False)

@@ -31,13 +31,18 @@ class Violation(Exception):
 
 
 def log_exception(error: BaseException) -> None:
-    """Prints a traceback without this package's frames, because Ordeal quotes only the last lines of a log."""
+    """Prints a traceback in one write, since all clients share a log."""
+    sys.stderr.write(format_exception(error))
+    sys.stderr.flush()
+
+
+def format_exception(error: BaseException) -> str:
+    """Returns a traceback without this package's frames, because Ordeal quotes only the last lines of one."""
     import traceback
 
     report = traceback.TracebackException.from_exception(error)
     hidden = (os.path.dirname(__file__) + os.sep, "<frozen ")
     report.stack[:] = [frame for frame in report.stack if not frame.filename.startswith(hidden)]
     lines = "".join(report.format()).splitlines(keepends=True)
-    # One write, since all clients share a log. Lines of carets would take the place of useful ones.
-    sys.stderr.write("".join(line for line in lines if line.strip(" ^~\n")))
-    sys.stderr.flush()
+    # Lines of carets would take the place of useful ones.
+    return "".join(line for line in lines if line.strip(" ^~\n"))

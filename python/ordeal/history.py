@@ -11,9 +11,10 @@ from typing import Any, Literal
 
 from .binary import error_text, execute
 from .errors import Error
-from .operation import Operation
+from .operation import Fields, Operation
 
 OUTCOMES: dict[str, Literal["ok", "fail", "unknown"]] = {"ok": "ok", "fail": "fail", "info": "unknown"}
+STANDARD_FIELDS = {"index", "time", "process", "type", "f", "key", "value"}
 
 
 def read_history(source: str | os.PathLike[str] = "latest") -> list[Operation]:
@@ -47,8 +48,12 @@ def _from_jepsen(entries: Iterable[dict[str, Any]]) -> list[Operation]:
             pending[process] = len(operations)
             request = entry["f"], entry.get("key"), entry.get("value")
             operations.append(Operation(len(operations), process, *request, time, final=bool(entry.get("final?"))))
+        index = pending[process]
+        others = {name: entry[name] for name in entry if name not in STANDARD_FIELDS and not name.startswith("ordeal/")}
+        operations[index] = operations[index]._replace(fields=Fields({**operations[index].fields, **others}))
         if kind != "invoke":
-            index, error = pending.pop(process), entry.get("error")
+            del pending[process]
+            error = entry.get("error")
             operations[index] = operations[index]._replace(
                 returned_ns=time,
                 outcome=OUTCOMES[kind],

@@ -23,6 +23,13 @@ class Step(NamedTuple):
     result: Any
 
 
+class Fields(dict[str, Any]):
+    """The other fields of an operation's lines in a file. It is hashable, so that operations can be put into a set."""
+
+    def __hash__(self) -> int:  # type: ignore[override]
+        return hash(frozenset(self))
+
+
 class Operation(NamedTuple):
     """A request and what became of it. Times count from the start of the run."""
 
@@ -38,6 +45,7 @@ class Operation(NamedTuple):
     error: str | None = None
     node: str | None = None
     final: bool = False
+    fields: Fields = Fields()
 
     @property
     def ok(self) -> bool:

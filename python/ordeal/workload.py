@@ -12,7 +12,7 @@ from typing import Any
 from .channel import Channel, channel
 from .errors import Unknown, Violation, log_exception
 from .model import ANY, Model, answerer
-from .operation import Op, Operation
+from .operation import Fields, Op, Operation
 
 __all__ = ["ANY", "Context", "serve_checker", "serve_generator", "serve_model"]
 
@@ -87,7 +87,7 @@ def serve_model(model: Model) -> None:
     with _serving() as messages:
         answer = answerer(model)
         for message in messages:
-            messages.send(answer(message))
+            messages.send_line(answer(message))
 
 
 @contextmanager
@@ -106,7 +106,7 @@ def _request(op: object) -> dict[str, Any]:
 
 
 def _operation(line: dict[str, Any]) -> Operation:
-    line.update(invoked_ns=line["invoked"], returned_ns=line["returned"])
+    line.update(invoked_ns=line["invoked"], returned_ns=line["returned"], fields=Fields(line.get("fields", {})))
     return Operation._make(line[field] for field in Operation._fields)
 
 

@@ -75,5 +75,6 @@ def test_the_steps_of_a_model(exchange):
     steps = [("take", None), ("give-back", 4), ("give-back", 3), ("index", None)]
     messages = [{"type": "step", "state": {"last": 4}, "f": f, "key": "a", "value": value} for f, value in steps]
     replies, log, code = exchange("model", "Desk", [{"type": "init"}, *messages])
-    assert replies == [{"state": {"last": 0}}, {"state": {"last": 5}, "result": 5}, {"state": {"last": 3}}, None]
-    assert code == 1 and "Desk.last is not JSON" in log
+    assert replies[:-1] == [{"state": {"last": 0}}, {"state": {"last": 5}, "result": 5}, {"state": {"last": 3}}, None]
+    assert "Desk.last is not JSON" in replies[-1]["error"]
+    assert code == 0, log

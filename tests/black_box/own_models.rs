@@ -30,7 +30,7 @@ impl Manual {
     }
 
     fn run(&self, line: &str) -> CommandOutput {
-        execute(self.0.command(line).env("PYTHONPATH", MODULES))
+        execute(self.0.command(line).env("PYTHONPATH", MODULES).env("PYTHONDONTWRITEBYTECODE", "1"))
     }
 
     #[track_caller]
@@ -44,6 +44,16 @@ impl Manual {
         for [f, argument, result] in operations {
             text += &format!("{{:process 0, :type :invoke, :f :{f}, :value {argument}}}\n");
             text += &format!("{{:process 0, :type :ok, :f :{f}, :value {result}}}\n");
+        }
+        self.0.write(file, &text);
+    }
+
+    /// Writes operations that follow each other, each given as its fields, its argument, its outcome and its result.
+    fn write_entries(&self, file: &str, operations: &[[&str; 4]]) {
+        let mut text = String::new();
+        for [fields, argument, outcome, result] in operations {
+            text += &format!("{{:process 0, :type :invoke, {fields}, :value {argument}}}\n");
+            text += &format!("{{:process 0, :type :{outcome}, {fields}, :value {result}}}\n");
         }
         self.0.write(file, &text);
     }
@@ -129,6 +139,234 @@ fn a_step_may_leave_several_states_and_see_its_process() {
             .write_history("h.edn", &[["add", "nil", "nil"], ["add", "nil", "nil"], ["read", "nil", total]]);
         manual.run("check h.edn --model dice.py:step").exits(code);
     }
+}
+
+#[test]
+fn any_value_survives_the_way_to_a_model_and_back() {
+    let Some(manual) = Manual::new() else { return };
+    let long = "9".repeat(5_000);
+    // Each value as EDN, and as Python's `ascii` prints it.
+    let values = [
+        ["nil", "None"],
+        ["false", "False"],
+        ["-340282366920938463463374607431768211457", "-340282366920938463463374607431768211457"],
+        [&long, &long],
+        ["0.30000000000000004", "0.30000000000000004"],
+        ["1e300", "1e+300"],
+        ["1/3", "'1/3'"],
+        [r#""\"\\\r\n\u0000é😀""#, r#"'"\\\r\n\x00\xe9\U0001f600'"#],
+        ["{:b [1 :x], :a {}}", "{'b': [1, 'x'], 'a': {}}"],
+        ["#{[3 10] [3 9]}", "[[3, 9], [3, 10]]"],
+        ["#{12.25 3.5 7}", "[3.5, 7, 12.25]"],
+    ];
+    let model = "class Cell:\n    value = None\n    def store(self, value): self.value = value\n    \
+                 def load(self): return self.value\n    def show(self): return ascii(self.value)\n";
+    manual.0.write("cell.py", model);
+    let shown = values.map(|[_, python]| json!(python).to_string());
+    let mut operations = Vec::new();
+    for ([value, _], shown) in values.iter().zip(&shown) {
+        operations.extend([["store", value, "nil"], ["load", "nil", value], ["show", "nil", shown]]);
+    }
+    manual.write_history("h.edn", &operations);
+    manual.run("check h.edn --model cell.py:Cell").exits(0);
+
+    let [old, new] = ["2125938271203981293812938129381290001", "2125938271203981293812938129381290002"];
+    manual.write_history("h.edn", &[["store", old, "nil"], ["store", new, "nil"], ["load", "nil", old]]);
+    manual.run("check h.edn --model cell.py:Cell").exits(10);
+    manual.write_history("h.edn", &[["take", "nil", old], ["take", "nil", new]]);
+    manual.run("check h.edn --checker once.py:check").exits(0);
+}
+
+#[test]
+fn a_read_keeps_its_argument_and_a_dict_its_order() {
+    let Some(manual) = Manual::new() else { return };
+    let model = "class Fifo:\n    def __init__(self): self.items = {}\n    \
+                 def add(self, name): self.items[name] = name\n    def get(self, name): return self.items[name]\n    \
+                 def read(self): return next(iter(self.items))\n";
+    manual.0.write("fifo.py", model);
+    for (first, code) in [(":b", 0), (":a", 10)] {
+        // Some tools copy the result of a read into its invocation.
+        let operations =
+            [["add", ":b", ":b"], ["add", ":a", ":a"], ["get", ":a", ":a"], ["read", first, first]];
+        manual.write_history("h.edn", &operations);
+        manual.run("check h.edn --model fifo.py:Fifo").exits(code);
+    }
+}
+
+#[test]
+fn a_step_sees_times_and_other_fields() {
+    let Some(manual) = Manual::new() else { return };
+    for (time, code) in [(150, 0), (149, 10)] {
+        let history = format!(
+            "{{:process 0, :type :invoke, :f :acquire, :ttl 50, :time 100}}
+             {{:process 0, :type :ok, :f :acquire, :time 110}}
+             {{:process 1, :type :invoke, :f :acquire, :time 120}}
+             {{:process 1, :type :ok, :f :acquire, :ttl 50, :time {time}}}"
+        );
+        manual.0.write("h.edn", &history);
+        manual.run("check h.edn --model lease.py:Lease").exits(code);
+    }
+    let reason = "does not allow #1: the lease has not expired";
+    assert!(manual.run("check h.edn --model lease.py:Lease").stdout.contains(reason));
+    let shown = manual.run("show h.edn --model lease.py:Lease --failing").stdout;
+    assert!(Vec::from_iter(shown.split_whitespace()).join(" ").contains(reason), "{shown}");
+    manual.run("report h.edn --model lease.py:Lease");
+    assert!(manual.0.read("report.html").contains(reason));
+}
+
+#[test]
+fn a_class_attribute_does_not_leak_between_keys() {
+    let Some(manual) = Manual::new() else { return };
+    for (owner, key, code) in [("self", "a", 0), ("self", "b", 10), ("Log", "b", 13)] {
+        let model = format!(
+            "class Log:\n    NAMES = {{1, 2}}\n    written = []\n    \
+             def write(self, value): {owner}.written.append(value)\n    def read(self): return {owner}.written\n"
+        );
+        manual.0.write("log.py", &model);
+        let read = format!(":f :read, :key :{key}");
+        manual.write_entries("h.edn", &[[":f :write, :key :a", "1", "ok", "1"], [&read, "nil", "ok", "[1]"]]);
+        manual.run("check h.edn --model log.py:Log").exits(code);
+    }
+}
+
+#[test]
+fn a_history_that_no_state_could_contradict_is_unknown() {
+    let Some(manual) = Manual::new() else { return };
+    let put = [":f :put", r#""a""#, "ok", r#""a""#];
+    for (outcome, code) in [("fail", 11), ("info", 11), ("ok", 0)] {
+        manual.write_entries("h.edn", &[put, put, [":f :get", "nil", outcome, r#""a""#]]);
+        manual.run("check h.edn --model kv.py:KeyValue").exits(code);
+    }
+    // No operation has a result, but a third one would be refused.
+    manual.0.write("two.py", "def step(op, state=2):\n    yield from [state - 1] * (state > 0)\n");
+    manual.write_history("h.edn", &[["acquire", "nil", "nil"]]);
+    manual.run("check h.edn --model two.py:step").exits(0);
+}
+
+#[test]
+fn an_error_in_a_wrong_order_is_no_crash() {
+    let Some(manual) = Manual::new() else { return };
+    let class = "class Stack:\n    def __init__(self): self.items = []\n    \
+                 def push(self, item): self.items.append(item)\n    def pop(self): return self.items.pop()\n";
+    let script = r#"import json, sys
+for ask in map(json.loads, sys.stdin):
+    if ask["type"] == "init": reply = {"state": []}
+    elif ask["f"] == "push": reply = {"state": ask["state"] + [ask["value"]]}
+    else: reply = {"state": ask["state"][:-1], "result": ask["state"][-1]}
+    print(json.dumps(reply), flush=True)
+"#;
+    manual.0.write("stack.py", class);
+    manual.0.write("script.py", script);
+    let overlapping = "{:process 0, :type :invoke, :f :pop} {:process 1, :type :invoke, :f :push, :value 8}
+                       {:process 0, :type :ok, :f :pop, :value 8} {:process 1, :type :ok, :f :push, :value 8}";
+    manual.0.write("overlapping.edn", overlapping);
+    manual.write_history("wrong.edn", &[["push", "8", "8"], ["pop", "nil", "9"]]);
+    manual.write_history("empty.edn", &[["pop", "nil", "8"]]);
+    for model in ["stack.py:Stack", "script.py"] {
+        manual.run(&format!("check overlapping.edn --model {model}")).exits(0);
+        manual.run(&format!("check wrong.edn --model {model}")).exits(10);
+        let output = manual.run(&format!("check empty.edn --model {model}")).exits(13);
+        output.stderr_has("IndexError").stderr_has("ordeal.Failed");
+    }
+}
+
+#[test]
+fn a_model_need_not_describe_a_cas_that_fails() {
+    let Some(manual) = Manual::new() else { return };
+    let class = "import ordeal\nclass Cell:\n    value = 0\n    def cas(self, change):\n        \
+                 if self.value != change[0]: raise ordeal.Failed\n        self.value = change[1]\n\
+                 def step(op, state=0):\n    if state == op.value[0]: yield op.value[1]\n";
+    manual.0.write("cell.py", class);
+    for (expected, code) in [(0, 0), (1, 10)] {
+        let lines =
+            [":invoke\t:cas\t[0 1]", ":ok\t:cas\t[0 1]", ":invoke\t:cas\t[E 2]", ":fail\t:cas\t[E 2]"];
+        let log = lines.map(|line| format!("INFO  jepsen.util - 0\t{line}\n")).concat();
+        manual.0.write("h.log", &log.replace('E', &expected.to_string()));
+        for model in ["Cell", "step"] {
+            manual.run(&format!("check h.log --model cell.py:{model} --independent no")).exits(code);
+        }
+    }
+}
+
+#[test]
+fn an_operation_without_a_key_joins_the_keys() {
+    let Some(manual) = Manual::new() else { return };
+    let one_key = manual.0.read("kv.py") + "\n    def clear(self):\n        self.text = ''\n";
+    manual.0.write("kv.py", &one_key);
+    let puts = [[":f :put, :key :a", ":x", "ok", ":x"], [":f :put, :key :b", ":y", "ok", ":y"]];
+    let get = |result| [":f :get, :key :a", "nil", "ok", result];
+    let clear = |outcome| [":f :clear", "nil", outcome, "nil"];
+    let count = |result| [":f :count", "nil", "ok", result];
+    for (rest, model, code) in [
+        ([get(":x"), clear("ok"), get(r#""""#)], "kv.py:KeyValue", 0),
+        ([get(":x"), clear("ok"), get(":x")], "kv.py:KeyValue", 10),
+        ([get(":x"), clear("ok"), get(":x")], "kv.py:KeyValue --key :a", 2),
+        ([get(":x"), clear("fail"), get(":x")], "kv.py:KeyValue", 0),
+        ([get(":y"), get(":y"), get(":y")], "kv.py:KeyValue --independent no", 0),
+        ([count("2"), get(":x"), count("2")], "table.py:Table", 0),
+        ([count("2"), get(":x"), count("1")], "table.py:Table", 10),
+    ] {
+        manual.write_entries("h.edn", &[&puts[..], &rest].concat());
+        manual.run(&format!("check h.edn --model {model}")).exits(code);
+    }
+}
+
+#[test]
+fn a_built_in_model_does_not_pass_over_an_operation_without_a_key() {
+    let Some(manual) = Manual::new() else { return };
+    for (drain, code) in [(":f :drain", 11), (":f :drain, :key :b", 0)] {
+        let enqueue = [":f :enqueue, :key :a", "1", "ok", "1"];
+        let dequeue = [":f :dequeue, :key :a", "nil", "ok", "1"];
+        manual.write_entries("h.edn", &[enqueue, [drain, "nil", "ok", "[]"], dequeue]);
+        manual.run("check h.edn --model queue").exits(code);
+    }
+}
+
+#[test]
+fn a_model_says_how_to_partition() {
+    let Some(manual) = Manual::new() else { return };
+    for (balance, code) in [("7", 0), ("10", 10)] {
+        let operations = [
+            [":f :transfer", "[:a :b 3]", "ok", "[:a :b 3]"],
+            [":f :transfer", "[:c :d 1]", "ok", "[:c :d 1]"],
+            [":f :balance", ":a", "ok", balance],
+        ];
+        manual.write_entries("h.edn", &operations);
+        let result = manual.json("check h.edn --model bank.py:Bank", code);
+        assert!(code != 0 || result.to_string().contains("on 2 objects"), "{result}");
+    }
+}
+
+#[test]
+fn timeouts_do_not_multiply_the_requests() {
+    let Some(manual) = Manual::new() else { return };
+    let script = r#"import json, sys
+for ask in map(json.loads, sys.stdin):
+    if ask["type"] == "init": reply = {"state": None}
+    elif ask["f"] == "write": reply = {"state": ask["value"]}
+    else: reply = {"state": ask["state"], "result": ask["state"]}
+    with open("requests", "a") as log: log.write(".")
+    print(json.dumps(reply), flush=True)
+"#;
+    manual.0.write("register.py", script);
+    // Every tenth write times out, and every other one of those takes effect.
+    let mut text = String::new();
+    let mut current = 0;
+    for value in 0..1_000 {
+        let outcome = if value % 10 == 5 { "info" } else { "ok" };
+        if value % 20 != 5 {
+            current = value;
+        }
+        text += &format!(
+            "{{:process {value}, :type :invoke, :f :write, :value {value}}}
+             {{:process {value}, :type :{outcome}, :f :write, :value {value}}}
+             {{:process 5000, :type :invoke, :f :read}} {{:process 5000, :type :ok, :f :read, :value {current}}}\n"
+        );
+    }
+    manual.0.write("h.edn", &text);
+    manual.run("check h.edn --model register.py --timeout 10m").exits(0);
+    let requests = manual.0.read("requests").len();
+    assert!(requests < 3_000, "{requests} requests for 2,000 operations");
 }
 
 #[test]
