@@ -50,7 +50,7 @@ def _from_jepsen(entries: Iterable[dict[str, Any]]) -> list[Operation]:
             operations.append(Operation(len(operations), process, *request, time, final=bool(entry.get("final?"))))
         index = pending[process]
         others = {name: entry[name] for name in entry if name not in STANDARD_FIELDS and not name.startswith("ordeal/")}
-        operations[index] = operations[index]._replace(fields=Fields({**operations[index].fields, **others}))
+        operations[index] = operations[index]._replace(fields=Fields.of({**operations[index].fields, **others}))
         if kind != "invoke":
             del pending[process]
             error = entry.get("error")

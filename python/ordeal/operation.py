@@ -26,6 +26,11 @@ class Step(NamedTuple):
 class Fields(dict[str, Any]):
     """The other fields of an operation's lines in a file. It is hashable, so that operations can be put into a set."""
 
+    @classmethod
+    def of(cls, fields: dict[str, Any]) -> Fields:
+        """Leaves out the fields for which an `Operation` has an attribute."""
+        return cls({name: value for name, value in fields.items() if name not in ("error", "node", "final?")})
+
     def __hash__(self) -> int:  # type: ignore[override]
         return hash(frozenset(self))
 

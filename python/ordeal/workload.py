@@ -106,7 +106,7 @@ def _request(op: object) -> dict[str, Any]:
 
 
 def _operation(line: dict[str, Any]) -> Operation:
-    line.update(invoked_ns=line["invoked"], returned_ns=line["returned"], fields=Fields(line.get("fields", {})))
+    line.update(invoked_ns=line["invoked"], returned_ns=line["returned"], fields=Fields.of(line.get("fields", {})))
     return Operation._make(line[field] for field in Operation._fields)
 
 

@@ -33,14 +33,14 @@ def test_a_key_value_history():
 
 def test_a_jepsen_history():
     Path("h.edn").write_text("""\
-{:process 0, :type :invoke, :f :add, :value 1, :time 1}
+{:process 0, :type :invoke, :f :add, :value 1, :time 1, :ttl 9}
 {:process :nemesis, :type :info, :f :start, :value nil, :time 2}
 {:process 1, :type :invoke, :f :read, :value nil, :time 3, :final? true}
 {:process 1, :type :ok, :f :read, :value [1], :time 4, :final? true, :node "n1"}
 {:process 0, :type :info, :f :add, :value 1, :error :timeout, :time 5}
 """)
     assert ordeal.read_history(Path("h.edn")) == [
-        Operation(0, 0, "add", None, 1, 1, 5, "unknown", error="timeout"),
+        Operation(0, 0, "add", None, 1, 1, 5, "unknown", error="timeout", fields={"ttl": 9}),
         Operation(1, 1, "read", None, None, 3, 4, "ok", [1], node="n1", final=True),
     ]
 
