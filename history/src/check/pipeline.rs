@@ -97,6 +97,9 @@ impl Pipeline {
             _ if rules.is_versioned => ModelKind::VersionedRegister,
             model => model,
         };
+        if model.is_key_value() && input.initial.is_none() && input.starts_at_zero()? {
+            input.initial = Some("0".to_owned());
+        }
         // The arguments of these models are often pairs, which name no key.
         if matches!(model, ModelKind::Echo | ModelKind::Kafka | ModelKind::Watch)
             || (matches!(model, ModelKind::BankTotal { .. }) && !rules.layout.keyed)
@@ -126,6 +129,11 @@ impl Pipeline {
                 "--negative-balances applies only to banks\nhint: leave it out, or use --model bank-total";
             return Err(CheckError::Options(message.to_owned()));
         }
+        if self.relies_on_client_order() && !self.input.needs_client_order {
+            let mut pipeline = self.clone();
+            pipeline.input.needs_client_order = true;
+            return pipeline.run(progress);
+        }
         if !self.model.is_key_value() {
             let pipeline = Pipeline { model: self.checked_model()?, ..self.clone() };
             return Ok(Checked::Other(Box::new(pipeline.analyze()?)));
@@ -133,6 +141,12 @@ impl Pipeline {
         let started = Instant::now();
         let (imported, caveats) = self.load()?;
         self.after(started).check_keys(imported, caveats, progress)
+    }
+
+    /// Whether a promise may order the operations of a client where it does not keep real time.
+    fn relies_on_client_order(&self) -> bool {
+        let mut promises = self.consistency_models.iter().map(|model| model.consistency());
+        !self.is_strict() && promises.any(|promise| matches!(promise, None | Some(Consistency::Sequential)))
     }
 
     /// Returns the same check, without the time that has passed since `started`.

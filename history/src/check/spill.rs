@@ -113,7 +113,7 @@ impl Parts {
             warnings: Vec::new(),
             caveats: Caveats::default(),
         };
-        let count = bytes_in_memory(path, format)?.div_ceil(part_bytes.max(1)).saturating_mul(2);
+        let count = input.bytes_in_memory()?.div_ceil(part_bytes.max(1)).saturating_mul(2);
         let mut reader = Reader::of(input)?;
         let mut validator = Validator::default();
         let mut files = Files::new(&parts.dir, 0, count)?;

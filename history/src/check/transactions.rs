@@ -22,31 +22,30 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<Strin
         let analysis = analyze(&txns, observed::in_history(&loaded.history), &pipeline.after(started))?;
         return Ok((analysis, Remarks { faults, warnings: loaded.warnings, caveats }, Vec::new()));
     }
-    let mut feeder = Feeder {
-        txns: Transactions::default(),
-        model: &pipeline.model,
-        final_from_ns: pipeline.final_from_ns,
-        elements: Vec::new(),
-        is_observed: false,
-        early_read: None,
-        written: Vec::new(),
-    };
-    match pipeline.input.initial_form() {
-        Form::Nil => {}
-        Form::Vector(elements) if elements.is_empty() && pipeline.model == ModelKind::ListAppend => {}
-        initial
-            if matches!(initial, Form::Map(_) | Form::Vector(_))
-                || pipeline.model == ModelKind::ListAppend =>
-        {
-            let message = "isolation checking takes one scalar --initial for all registers, and lists start empty\nhint: `--model txn` takes any value, or a map of keys to values";
-            return Err(CheckError::Options(message.to_owned()));
-        }
-        initial => {
+    let initial = pipeline.input.initial_form();
+    let is_list = pipeline.model == ModelKind::ListAppend;
+    let is_empty = initial.is_nil() || (is_list && initial.parts().is_some_and(<[Form]>::is_empty));
+    if !is_empty && (is_list || matches!(initial, Form::Map(_) | Form::Vector(_))) {
+        let message = "isolation checking takes one scalar --initial for all registers, and lists start empty\nhint: `--model txn` takes any value, or a map of keys to values";
+        return Err(CheckError::Options(message.to_owned()));
+    }
+    let (feeder, remarks) = pipeline.input.retrying(|input| {
+        let mut feeder = Feeder {
+            txns: Transactions::default(),
+            model: &pipeline.model,
+            final_from_ns: pipeline.final_from_ns,
+            elements: Vec::new(),
+            is_observed: false,
+            early_read: None,
+            written: Vec::new(),
+        };
+        if !is_empty {
             let initial = atom(&mut feeder.txns, &initial);
             feeder.txns.set_initial(initial);
         }
-    }
-    let remarks = pipeline.input.scan(true, |op, _| feeder.add(op))?;
+        let remarks = input.scan(true, |op, _| feeder.add(op))?;
+        Ok((feeder, remarks))
+    })?;
     Ok((
         analyze(&feeder.txns, feeder.is_observed, &pipeline.after(started))?,
         remarks,

@@ -6,17 +6,23 @@ use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 
-use super::Format;
 use super::binary::MAGIC;
+use super::columns::{Columns, Role};
 use super::edn::parser::Syntax;
 use super::edn::stream::Forms;
 use super::error::{FormatError, ParseError, Place, excerpt, io_error};
+use super::jepsen::dialect::Dialect;
 use super::jepsen::layout::Layout;
+use super::jepsen::line::Kind;
 use super::jepsen::{self, text};
 use super::jsonl::ReadError;
+use super::table::csv::Header;
+use super::table::{Schema, Table};
+use super::time::Unit;
+use super::{Form, Format};
 
 /// The size of the sample: about 3,000 entries.
-const SAMPLE_BYTES: u64 = 256 << 10;
+pub(super) const SAMPLE_BYTES: u64 = 256 << 10;
 
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
@@ -26,12 +32,26 @@ pub(super) struct Detected {
     pub(super) format: Format,
     pub(super) layout: Layout,
     pub(super) is_compressed: bool,
+    pub(super) dialect: Dialect,
+    /// The columns, if the file has one row for each operation.
+    pub(super) schema: Option<Schema>,
+}
+
+impl Detected {
+    /// Returns the unit that the fractions of the first times suggest.
+    pub(super) fn implied_unit(&mut self) -> &mut Option<Unit> {
+        match &mut self.schema {
+            Some(schema) => &mut schema.implied_unit,
+            None => &mut self.dialect.implied_unit,
+        }
+    }
 }
 
 pub(super) fn detect(
     path: &Path,
     inner: impl Read + 'static,
     given: Option<Format>,
+    columns: &Columns,
 ) -> Result<Detected, FormatError> {
     let (sample, rest, is_compressed) = decode(Box::new(inner)).map_err(|error| io_error(path, error))?;
     if sample.is_empty() {
@@ -41,22 +61,44 @@ pub(super) fn detect(
         return Err(ParseError::at(Place::Byte(0), detail, hint).in_file(path));
     }
     let unrecognised = |detail| FormatError::Unrecognised { path: path.to_owned(), detail };
-    let format = given.map_or_else(|| format_of(&sample).map_err(unrecognised), Ok)?;
+    let format = given.map_or_else(|| format_of(&sample, columns).map_err(unrecognised), Ok)?;
     // A line of text that the end of the sample cuts short could still parse.
-    let is_cut =
-        matches!(format, Format::JepsenText | Format::JepsenLog) && sample.len() as u64 > SAMPLE_BYTES / 2;
+    let is_cut = matches!(format, Format::JepsenText | Format::JepsenLog | Format::Csv)
+        && sample.len() as u64 > SAMPLE_BYTES / 2;
     let end = sample.iter().rposition(|&byte| is_cut && byte == b'\n').unwrap_or(sample.len());
-    let layout = if format.is_jepsen() {
-        Layout::of(&mut *jepsen::lines(&sample[..end], format))
-    } else {
-        Layout::default()
+    let in_file = |error: ParseError| error.in_file(path);
+    let mut dialect = Dialect::default();
+    let mut schema = None;
+    match format {
+        Format::Csv | Format::Records => {
+            schema = Some(Schema::of(&sample[..end], columns, format == Format::Csv).map_err(in_file)?);
+        }
+        Format::Elle => dialect = Dialect::of(&sample[..], Syntax::Json, columns).map_err(in_file)?,
+        Format::Jepsen | Format::JepsenVersions | Format::PorcupineKv => {
+            dialect = Dialect::of(&sample[..], Syntax::Edn, columns).map_err(in_file)?;
+        }
+        _ => dialect.is_timeless = true,
+    }
+    let layout = match &schema {
+        Some(schema) => Layout::of(&mut Table::read_sample(&sample[..end], schema.clone()).map_err(in_file)?),
+        None if format.is_jepsen() => {
+            Layout::of(&mut *jepsen::lines(&sample[..end], format, dialect.clone()))
+        }
+        None => Layout::default(),
     };
     let format = match (given, format) {
         (None, Format::Jepsen) if layout.is_porcupine() => Format::PorcupineKv,
         (None, Format::Jepsen) if layout.is_versioned() => Format::JepsenVersions,
         _ => format,
     };
-    Ok(Detected { stream: Box::new(Cursor::new(sample).chain(rest)), format, layout, is_compressed })
+    Ok(Detected {
+        stream: Box::new(Cursor::new(sample).chain(rest)),
+        format,
+        layout,
+        is_compressed,
+        dialect,
+        schema,
+    })
 }
 
 /// Returns the decoded sample, the rest of the stream, and whether it was compressed.
@@ -92,19 +134,22 @@ fn unsupported(path: &Path, sample: &[u8]) -> Option<(&'static str, &'static str
     }
 }
 
-fn format_of(sample: &[u8]) -> Result<Format, String> {
+fn format_of(sample: &[u8], columns: &Columns) -> Result<Format, String> {
     if sample.starts_with(&MAGIC[..sample.len().min(MAGIC.len())]) {
         return Ok(Format::Binary);
     }
-    if let Some(format) = json_format(sample) {
+    if let Some(format) = json_format(sample, columns) {
         return Ok(format);
     }
     let text = &*String::from_utf8_lossy(sample);
     let body = skip_comments(text);
     let first_line = body.lines().next().unwrap_or_default();
     let inside = skip_comments(body.strip_prefix(['[', '(']).unwrap_or(body));
+    let header = if inside.starts_with('{') { None } else { Header::find(sample, columns) };
     if inside.strip_prefix('{').is_some_and(|map| map.trim_start().starts_with('"')) {
         Ok(Format::Elle)
+    } else if header.is_some_and(Header::is_complete) && !first_line.contains('\0') {
+        Ok(Format::Csv)
     } else if inside.starts_with(['{', '#', ']', ')']) && !inside.starts_with("# ") {
         Ok(Format::Jepsen)
     } else if text::is_operation(first_line) {
@@ -115,28 +160,52 @@ fn format_of(sample: &[u8]) -> Result<Format, String> {
             .to_owned())
     } else if text.lines().any(text::is_log_line) {
         Ok(Format::JepsenLog)
+    } else if header.is_some_and(Header::is_plausible) {
+        Ok(Format::Csv)
     } else {
         Err(format!("no known history format begins with `{}`", excerpt(first_line)))
     }
 }
 
 /// Recognizes a JSON format by the top-level fields of the first object, even if the rest of it is damaged.
-fn json_format(sample: &[u8]) -> Option<Format> {
+fn json_format(sample: &[u8], columns: &Columns) -> Option<Format> {
     let mut names: Vec<Vec<u8>> = Vec::new();
     let _damaged = Forms::new(sample, Syntax::Json).next_with(|parser| parser.fields(&mut names));
-    let signs = [
-        ("ordeal-history", Format::Ordeal),
-        ("logger_name", Format::JepsenLog),
-        ("type", Format::Elle),
-        ("Input", Format::Etcd),
-        ("ClientId", Format::Etcd),
-        // Our format without its header, which its reader reports.
-        ("invoke", Format::Ordeal),
-    ];
-    signs
-        .into_iter()
-        .find(|(sign, _)| names.iter().any(|name| name == sign.as_bytes()))
-        .map(|(_, format)| format)
+    let has = |sign: &str| names.iter().any(|name| name == sign.as_bytes());
+    // The second is our format without its header, which its reader reports.
+    if has("ordeal-history") || (has("invoke") && names.len() == 1) {
+        return Some(Format::Ordeal);
+    } else if has("logger_name") {
+        return Some(Format::JepsenLog);
+    } else if (has("Input") || has("ClientId")) && has_etcd_requests(sample) {
+        return Some(Format::Etcd);
+    } else if names.is_empty() {
+        return None;
+    }
+    let are_events = match Forms::new(sample, Syntax::Json).next_form() {
+        Ok(Some((first, _))) => is_event(&first, columns),
+        _ => !has("Input") && !has("ClientId"),
+    };
+    Some(if are_events { Format::Elle } else { Format::Records })
+}
+
+/// Whether Porcupine's operations are those of etcd's tests, whose requests have a `Type` and a field for each type.
+fn has_etcd_requests(sample: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(sample);
+    let has_field = |name: &str| text.contains(&format!("\"{name}\":"));
+    has_field("Type")
+        && ["Txn", "Range", "LeaseGrant", "LeaseRevoke", "Compact", "Defragment"].into_iter().any(has_field)
+}
+
+/// Whether a JSON object is an invocation or a completion, and not a whole operation.
+fn is_event(object: &Form, columns: &Columns) -> bool {
+    let find = |role| columns.find(role, object.fields().map(|(name, _)| name));
+    let Some((name, kind)) = find(Role::Type).and_then(|at| object.fields().nth(at)) else { return false };
+    match Kind::of(kind) {
+        Ok(Kind::Invoke) => true,
+        Ok(_) => find(Role::Call).is_none() || find(Role::Return).is_none(),
+        Err(_) => name == "type" && find(Role::Call).is_none() && find(Role::Return).is_none(),
+    }
 }
 
 fn skip_comments(mut text: &str) -> &str {

@@ -20,6 +20,13 @@ pub enum Place {
     },
     /// A byte offset in a binary file, starting at 0.
     Byte(u64),
+    /// A line in one of the files of a history that has several. Both numbers start at 1.
+    InFile {
+        /// The file, in the order in which they were named.
+        file: usize,
+        /// The line.
+        line: usize,
+    },
 }
 
 impl Place {
@@ -31,6 +38,7 @@ impl fmt::Display for Place {
         match self {
             Place::Text { line, column } => write!(f, "line {line}, column {column}"),
             Place::Byte(at) => write!(f, "byte {at}"),
+            Place::InFile { file, line } => write!(f, "line {line} of file {file}"),
         }
     }
 }

@@ -2,16 +2,20 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::detect::{Detected, detect};
 use super::edn::parser::Syntax;
 use super::error::{FormatError, ParseError, Place, io_error};
+use super::jepsen::dialect::Dialect;
 use super::jepsen::layout::Layout;
 use super::jepsen::line::Line;
 use super::jepsen::operations::{Matcher, Op, Rules, Step};
-use super::jepsen::{self, Lines, export, store};
+use super::jepsen::store;
+use super::order::survey::Findings;
 use super::reader::{Imported, Reader, in_file};
-use super::{Caveats, FaultNote, Form, Format, etcd};
+use super::table::Audience;
+use super::{Caveats, Columns, FaultNote, Form, Format, Order, etcd};
 
 /// The most operations held for models other than keys and isolation. They take about 2 GB.
 const OPERATIONS_MAX: usize = 10_000_000;
@@ -27,6 +31,18 @@ pub struct Input {
     pub independent: Option<bool>,
     /// The initial value of each key or object, as EDN or JSON.
     pub initial: Option<String>,
+    /// The names of the columns or fields, where they are not the usual ones.
+    pub columns: Columns,
+    /// What orders the events of a file that has both lines and times; `None` infers it.
+    pub order: Option<Order>,
+    /// Further files of the same history, such as the logs of other clients.
+    pub other_files: Vec<PathBuf>,
+    /// Whether the check relies on the order of each client's operations.
+    pub(crate) needs_client_order: bool,
+    /// Clones share it, so that the order is inferred only once.
+    pub(super) findings: Arc<Findings>,
+    /// Whether the caller starts again if the order of the lines proves doubtful.
+    pub(super) may_restart: bool,
     /// The layout of the whole file, once its beginning has proved misleading.
     layout: Option<Layout>,
     /// Whether the functions of a Jepsen history have no known meaning.
@@ -55,6 +71,12 @@ impl Input {
             format,
             independent: None,
             initial: None,
+            columns: Columns::default(),
+            order: None,
+            other_files: Vec::new(),
+            needs_client_order: false,
+            findings: Arc::default(),
+            may_restart: false,
             layout: None,
             is_untyped: false,
         }
@@ -89,10 +111,14 @@ impl Input {
     /// # Errors
     /// If the file is unreadable or its format unknown.
     pub fn bytes_in_memory(&self) -> Result<usize, FormatError> {
-        let (detected, file) = (self.open()?, self.file());
-        let bytes = std::fs::metadata(&file).map_err(|error| io_error(&file, error))?.len();
+        let detected = self.open()?;
+        let mut bytes = 0;
+        for file in std::iter::once(&self.file()).chain(&self.other_files) {
+            bytes += std::fs::metadata(file).map_err(|error| io_error(file, error))?.len();
+        }
         let factor = match (detected.format, detected.is_compressed) {
             (Format::Binary, false) => 18,
+            (Format::Csv, false) => 8,
             (_, false) => 3,
             (_, true) => 36,
         };
@@ -100,20 +126,26 @@ impl Input {
     }
 
     /// Runs `read`. The layout is inferred from a sample, and reading fails if a later line contradicts it.
-    /// In that case `read` runs once more, with the layout of the whole file.
+    /// In that case `read` runs once more, with the layout of the whole file. The same goes for the order, which
+    /// is first assumed to be that of the lines.
     pub(crate) fn retrying<T>(
         &self,
         mut read: impl FnMut(&Input) -> Result<T, FormatError>,
     ) -> Result<T, FormatError> {
-        let first = read(self);
+        let was_suspect = self.findings.is_suspect();
+        let mut first = read(&Input { may_restart: true, ..self.clone() });
+        if first.is_err() && !was_suspect && self.findings.is_suspect() {
+            first = read(self);
+        }
         if let Err(FormatError::Damaged { .. }) = first
             && self.file().is_file()
-            && let Ok(Detected { stream, format, layout, .. }) = self.open()
-            && format.is_jepsen()
+            && let Ok(detected @ Detected { layout, .. }) = self.open()
+            && detected.format.is_jepsen()
+            && let Ok(mut lines) = self.unordered_lines(detected)
         {
-            let whole = Layout::of(&mut *jepsen::lines(stream, format));
+            let whole = Layout::of(&mut *lines);
             if whole != layout {
-                return read(&Input { layout: Some(whole), ..self.clone() });
+                return read(&Input { layout: Some(whole), may_restart: false, ..self.clone() });
             }
         }
         first
@@ -177,6 +209,11 @@ impl Input {
         Ok(detected.layout.etcd || detected.format == Format::Etcd)
     }
 
+    /// Whether its registers start at 0, as Go's integers do.
+    pub(crate) fn starts_at_zero(&self) -> Result<bool, FormatError> {
+        Ok(!self.is_untyped && self.open()?.schema.is_some_and(|schema| schema.starts_at_zero))
+    }
+
     pub(crate) fn rules(&self) -> Result<Rules, FormatError> {
         Ok(self.rules_for(&self.open()?))
     }
@@ -198,7 +235,19 @@ impl Input {
         store::history_in(&self.path).unwrap_or_else(|| self.path.clone())
     }
 
+    /// Opens the file, or the first of several.
     pub(super) fn open(&self) -> Result<Detected, FormatError> {
+        let mut detected = self.open_first()?;
+        // Files are merged as Jepsen's entries.
+        if !self.other_files.is_empty() && !detected.format.is_jepsen() {
+            detected.layout.etcd = detected.format == Format::Etcd;
+            detected.layout.has_non_key_value_ops = detected.layout.etcd;
+            detected.format = Format::Jepsen;
+        }
+        Ok(detected)
+    }
+
+    fn open_first(&self) -> Result<Detected, FormatError> {
         let path = self.file();
         if path.is_dir() {
             let stream = Box::new(std::io::empty());
@@ -207,9 +256,11 @@ impl Input {
                 format: Format::Etcd,
                 layout: Layout::default(),
                 is_compressed: false,
+                dialect: Dialect::default(),
+                schema: None,
             });
         }
-        detect(&path, File::open(&path).map_err(|error| io_error(&path, error))?, self.format)
+        detect(&path, File::open(&path).map_err(|error| io_error(&path, error))?, self.format, &self.columns)
     }
 
     /// Returns remarks on the other files of a directory.
@@ -225,23 +276,14 @@ impl Input {
     pub(super) fn matcher(&self, is_transactional: bool) -> Result<Matcher, FormatError> {
         let detected = self.open()?;
         let rules = Rules { is_transactional, ..self.rules_for(&detected) };
-        let lines: Box<dyn Lines> = match detected.format {
-            Format::Etcd => {
-                let entries = etcd::read_with_watches(&self.file(), detected.stream)?;
-                Box::new(etcd::lines(entries).into_iter())
-            }
-            Format::Ordeal | Format::Binary => {
-                let mut reader = Reader::open(&self.path, self.format)?;
-                let records =
-                    std::iter::from_fn(|| reader.next_record().transpose()).collect::<Result<_, _>>()?;
-                Box::new(
-                    export::lines_of(records)
-                        .map_err(|detail| self.invalid(Place::START, detail))?
-                        .into_iter(),
-                )
-            }
-            format => super::read_ahead::lines(detected.stream, format),
+        let audience = if self.is_untyped {
+            Audience::Own
+        } else if is_transactional {
+            Audience::Transactions
+        } else {
+            Audience::Registers
         };
+        let lines = self.lines(detected, audience)?;
         Ok(Matcher::new(lines, rules))
     }
 }

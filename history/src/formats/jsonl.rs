@@ -164,7 +164,7 @@ pub fn read_file(path: &Path) -> Result<Loaded, ReadError> {
     };
     let position = |place| match place {
         Place::Text { line, column } => (line, column),
-        Place::Byte(_) => (1, 1),
+        Place::Byte(_) | Place::InFile { .. } => (1, 1),
     };
     let read_error = |error| match error {
         ParseError::Io(source) => io_error(source),

@@ -5,6 +5,7 @@
 //! never a panic.
 
 mod binary;
+mod columns;
 mod convert;
 mod detect;
 pub(crate) mod edn;
@@ -16,11 +17,15 @@ mod input;
 pub(crate) mod jepsen;
 mod json_value;
 pub mod jsonl;
+mod lines;
+mod order;
 mod origins;
 mod read_ahead;
 mod reader;
 mod record;
 mod source;
+mod table;
+mod time;
 mod untyped;
 mod write;
 
@@ -29,6 +34,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 pub use binary::write::BinaryWriter;
+pub use columns::Columns;
 pub use convert::{Conversion, Converted, convert};
 pub(crate) use edn::value::Form;
 pub(crate) use error::io_error;
@@ -38,6 +44,7 @@ pub use input::{Input, is_report};
 pub use jepsen::key_value::SOLE_KEY;
 pub use jepsen::store::jepsen_verdict;
 pub use json_value::JsonValue;
+pub use order::{Order, Relation};
 pub use origins::{Origin, Origins};
 pub use reader::{Imported, Reader, collect, load};
 pub use record::{FaultNote, Record};
@@ -66,11 +73,15 @@ pub enum Format {
     Etcd,
     /// The JSON of elle-cli.
     Elle,
+    /// CSV with one row for each operation.
+    Csv,
+    /// JSON with one object for each operation, such as Porcupine's `Operation`.
+    Records,
 }
 
 impl Format {
     /// All formats.
-    pub const ALL: [Format; 9] = [
+    pub const ALL: [Format; 11] = [
         Format::Ordeal,
         Format::Binary,
         Format::Jepsen,
@@ -80,10 +91,12 @@ impl Format {
         Format::PorcupineKv,
         Format::Etcd,
         Format::Elle,
+        Format::Csv,
+        Format::Records,
     ];
 
     /// The format names, for hints.
-    pub const NAMES: &str = "ordeal, binary, jepsen, maelstrom, jepsen-versions, jepsen-text, jepsen-log, porcupine-kv, etcd, elle";
+    pub const NAMES: &str = "ordeal, binary, jepsen, maelstrom, jepsen-versions, jepsen-text, jepsen-log, porcupine-kv, etcd, elle, csv, records";
 
     /// Returns the format's name.
     #[must_use]
@@ -98,6 +111,8 @@ impl Format {
             Format::PorcupineKv => "porcupine-kv",
             Format::Etcd => "etcd",
             Format::Elle => "elle",
+            Format::Csv => "csv",
+            Format::Records => "records",
         }
     }
 
@@ -114,6 +129,7 @@ impl Format {
         }
     }
 
+    /// Whether it is read as Jepsen's entries.
     fn is_jepsen(self) -> bool {
         !matches!(self, Format::Ordeal | Format::Binary | Format::Etcd)
     }

@@ -159,7 +159,7 @@ fn number(line: &Line, has_indices: bool) -> Option<u64> {
     match line.place {
         _ if has_indices => line.index,
         Place::Text { line, .. } => Some(line as u64),
-        Place::Byte(_) => None,
+        Place::Byte(_) | Place::InFile { .. } => None,
     }
 }
 

@@ -10,16 +10,17 @@ use std::thread;
 
 use super::Format;
 use super::error::ParseError;
+use super::jepsen::dialect::Dialect;
 use super::jepsen::line::Line;
 use super::jepsen::{self, Lines};
 
 /// Like [`jepsen::lines`], for a caller that reads the whole stream.
-pub(super) fn lines(mut stream: Box<dyn Read>, format: Format) -> Box<dyn Lines> {
+pub(super) fn lines(mut stream: Box<dyn Read>, format: Format, dialect: Dialect) -> Box<dyn Lines> {
     // A stream that ends within one chunk is parsed sooner than a thread starts.
     let mut head = Vec::new();
     let stream: Box<dyn Read> = match stream.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut head) {
         Ok(CHUNK_BYTES) => Box::new(Cursor::new(head).chain(stream)),
-        end => return jepsen::lines(Cursor::new(head).chain(End(end.err())), format),
+        end => return jepsen::lines(Cursor::new(head).chain(End(end.err())), format, dialect),
     };
     if thread::available_parallelism().is_ok_and(|cores| cores.get() > 1) {
         let (chunks, chunk_receiver) = channel();
@@ -27,7 +28,8 @@ pub(super) fn lines(mut stream: Box<dyn Read>, format: Format) -> Box<dyn Lines>
         let (sender, messages) = channel();
         let bytes = Chunks { receiver: chunk_receiver, sender: sender.clone(), current: Cursor::default() };
         let parser = thread::Builder::new().name("parser".to_owned());
-        if parser.spawn(move || parse(bytes, format, &spare_receiver, &sender)).is_ok() {
+        let dialect = dialect.clone();
+        if parser.spawn(move || parse(bytes, format, dialect, &spare_receiver, &sender)).is_ok() {
             let mut ahead = Ahead {
                 stream,
                 chunks: Some(chunks),
@@ -41,7 +43,7 @@ pub(super) fn lines(mut stream: Box<dyn Read>, format: Format) -> Box<dyn Lines>
             return Box::new(ahead);
         }
     }
-    jepsen::lines(stream, format)
+    jepsen::lines(stream, format, dialect)
 }
 
 const CHUNK_BYTES: usize = 128 << 10;
@@ -149,10 +151,16 @@ impl Read for Chunks {
     }
 }
 
-fn parse(bytes: Chunks, format: Format, spares: &Receiver<Vec<Line>>, sender: &Sender<Message>) {
+fn parse(
+    bytes: Chunks,
+    format: Format,
+    dialect: Dialect,
+    spares: &Receiver<Vec<Line>>,
+    sender: &Sender<Message>,
+) {
     // Long lines end a batch early, so that its memory stays in proportion to a chunk.
     let read_bytes = std::cell::Cell::new(0);
-    let mut lines = jepsen::lines(Counted { inner: bytes, count: &read_bytes }, format);
+    let mut lines = jepsen::lines(Counted { inner: bytes, count: &read_bytes }, format, dialect);
     loop {
         let mut batch = spares.try_recv().unwrap_or_default();
         batch.resize_with(BATCH_LINES, Line::default);
@@ -217,15 +225,15 @@ mod tests {
         for text in [String::new(), format!("[{body}{long}{body}]"), format!("{body}{{:type 1}}{body}")] {
             let stream = || Box::new(Cursor::new(text.clone()));
             assert!(
-                transcript(lines(stream(), Format::Jepsen))
-                    == transcript(jepsen::lines(stream(), Format::Jepsen))
+                transcript(lines(stream(), Format::Jepsen, Dialect::default()))
+                    == transcript(jepsen::lines(stream(), Format::Jepsen, Dialect::default()))
             );
         }
         for text in [line(1), body] {
             let stream = || Box::new(Cursor::new(text.clone()).chain(Broken));
-            let failed = transcript(lines(stream(), Format::Jepsen));
+            let failed = transcript(lines(stream(), Format::Jepsen, Dialect::default()));
             assert!(failed.last().unwrap().contains("the disk failed"));
-            assert!(failed == transcript(jepsen::lines(stream(), Format::Jepsen)));
+            assert!(failed == transcript(jepsen::lines(stream(), Format::Jepsen, Dialect::default())));
         }
     }
 }

@@ -11,7 +11,8 @@ use super::jepsen::key_value::KeyValue;
 use super::jepsen::operations::Matcher;
 use super::jsonl::{Events, Header, Loaded};
 use super::source::{Caveats, Halt, Source};
-use super::{FaultNote, Format, Input, Record, binary, etcd, read_ahead};
+use super::table::Audience;
+use super::{FaultNote, Format, Input, Order, Record, binary, etcd};
 use crate::display::printable;
 use crate::history::{HistoryBuilder, HistoryError};
 
@@ -65,12 +66,15 @@ impl Reader {
         Reader::of(&Input::new(path, format))
     }
 
-    /// Like [`Reader::open`], for any stream. The path is only for messages.
+    /// Like [`Reader::open`], for any stream. The path is only for messages. A stream cannot be read twice, so the order
+    /// of its lines is that of its events, whatever their times.
     ///
     /// # Errors
     /// See [`Reader::open`].
     pub fn on<R: Read + 'static>(path: &Path, inner: R, format: Option<Format>) -> Result<Self, FormatError> {
-        Reader::new(&Input::new(path, format), path, detect(path, inner, format)?)
+        let mut input = Input::new(path, format);
+        input.order = Some(Order::Lines);
+        Reader::new(&input, path, detect(path, inner, format, &input.columns)?)
     }
 
     /// Returns the format.
@@ -137,7 +141,7 @@ impl Reader {
     fn new(input: &Input, path: &Path, detected: Detected) -> Result<Self, FormatError> {
         let in_file = |error: ParseError| error.in_file(path);
         let (rules, initial_form) = (input.rules_for(&detected), input.initial_form());
-        let Detected { stream, format, .. } = detected;
+        let format = detected.format;
         // The values of the other formats are plain text.
         let mut initial = input
             .initial
@@ -145,15 +149,18 @@ impl Reader {
             .filter(|_| !initial_form.is_nil())
             .map(|text| initial_form.name().filter(|_| text.starts_with('"')).unwrap_or(text).into());
         let mut source: Box<dyn Source> = match format {
-            Format::Ordeal => Box::new(Events::new(stream, path).map_err(in_file)?),
-            Format::Binary => Box::new(binary::Binary::new(stream).map_err(in_file)?),
-            Format::Etcd => Box::new(Projection::of(&etcd::read(path, stream)?).map_err(in_file)?),
+            Format::Ordeal => Box::new(Events::new(detected.stream, path).map_err(in_file)?),
+            Format::Binary => Box::new(binary::Binary::new(detected.stream).map_err(in_file)?),
+            Format::Etcd => Box::new(Projection::of(&etcd::read(path, detected.stream)?).map_err(in_file)?),
             _ => {
                 let source = KeyValue::new(
-                    Matcher::new(read_ahead::lines(stream, format), rules),
+                    Matcher::new(input.lines(detected, Audience::Registers)?, rules),
                     format == Format::PorcupineKv,
                 );
-                initial = source.initial(&initial_form);
+                // In a table, the empty string is an absent value.
+                let is_absent =
+                    matches!(format, Format::Csv | Format::Records) && initial_form.name() == Some("");
+                initial = if is_absent { None } else { source.initial(&initial_form) };
                 Box::new(source)
             }
         };

@@ -7,10 +7,9 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::json;
 
-use super::detect::Detected;
+use super::jepsen::Lines;
 use super::jepsen::line::{Function, Kind, Line, is_nemesis};
 use super::jepsen::operations::Op;
-use super::jepsen::{self, Lines};
 use super::{Form, Format, FormatError, Input, JsonValue};
 use crate::display::Status;
 use crate::operation::{Answer, Call, Operation, Outcome};
@@ -94,12 +93,16 @@ impl Input {
     /// # Errors
     /// If the file is unreadable or its format unknown.
     pub fn forget_functions(&mut self) -> Result<Option<&'static str>, FormatError> {
-        let Detected { stream, format, .. } = self.open()?;
-        self.is_untyped = format.is_jepsen();
+        let detected = self.open()?;
+        self.is_untyped = detected.format.is_jepsen();
+        // A table has a column for its keys.
+        if detected.schema.is_some() {
+            self.independent.get_or_insert(false);
+        }
         if !self.is_untyped || self.independent.is_some() {
             return Ok(None);
         }
-        let pairs = Pairs::of(&mut *jepsen::lines(stream, format));
+        let pairs = Pairs::of(&mut *self.unordered_lines(detected)?);
         let has_keys = !pairs.have_exceptions && (pairs.have_placeholders || pairs.have_results);
         self.independent = Some(has_keys);
         let is_doubtful = pairs.have_placeholders || (pairs.exist && !pairs.have_exceptions);
@@ -129,9 +132,12 @@ impl Input {
             });
         }
         let mut operations = Vec::new();
-        let remarks = self.scan(false, |op, line| {
-            operations.push(of_entries(op, line));
-            Ok(())
+        let remarks = self.retrying(|input| {
+            operations.clear();
+            input.scan(false, |op, line| {
+                operations.push(of_entries(op, line));
+                Ok(())
+            })
         })?;
         operations.sort_by_key(|operation| operation.id);
         unmark_coincidences(&mut operations);

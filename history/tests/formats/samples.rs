@@ -86,8 +86,15 @@ pub const ELLE: &str = r#"[{"type":"invoke","f":"txn","value":[["append","x",2]]
  {"type":"ok","f":"txn","value":[["r","x",[2]]],"process":1,"time":40,"index":3}]
 "#;
 
+pub const CSV: &str = "client,op,key,value,result,start,end,status\n\
+    0,put,x,1,,0.5,1.25,ok\n1,cas,x,\"[1,2]\",true,1.25,2,ok\n0,get,x,,,3,,timeout\n1,get,x,,2,3,4,ok\n";
+
+pub const PORCUPINE: &str = r#"[{"ClientId":0,"Input":{"Op":1,"Key":"x","Value":"1"},"Call":1,"Output":{"Value":""},"Return":2},
+ {"ClientId":1,"Input":{"Op":0,"Key":"x","Value":""},"Call":3,"Output":{"Value":"1"},"Return":4}]
+"#;
+
 /// A sample of each text format, with the format that must be detected.
-pub const SAMPLES: [(Format, &str); 9] = [
+pub const SAMPLES: [(Format, &str); 11] = [
     (Format::Ordeal, ORDEAL),
     (Format::Jepsen, JEPSEN),
     (Format::Jepsen, KNOSSOS),
@@ -97,6 +104,8 @@ pub const SAMPLES: [(Format, &str); 9] = [
     (Format::PorcupineKv, KV),
     (Format::Etcd, ETCD),
     (Format::Elle, ELLE),
+    (Format::Csv, CSV),
+    (Format::Records, PORCUPINE),
 ];
 
 /// Reads a text, detecting its format.

@@ -228,10 +228,9 @@ fn all_that_clojure_prints_is_read() {
 fn a_counterexample_quotes_the_times_of_the_file() {
     for (model, script) in [("kv", "write 1; read nil"), ("counter", "add 1; read nil > 0")] {
         let content = render(script, edn);
-        let timed = content
-            .lines()
-            .zip([8, 9, 4, 5])
-            .map(|(line, time)| line.replace('}', &format!(" :time {time}000000000}}")));
+        let timed = content.lines().zip([8, 9, 4, 5]).enumerate().map(|(index, (line, time))| {
+            line.replace('}', &format!(" :index {index} :time {time}000000000}}"))
+        });
         expect(&timed.collect::<String>(), model, Invalid, "5.000 s");
     }
 }

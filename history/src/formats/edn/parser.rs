@@ -129,6 +129,23 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Like [`Parser::form`], but a decimal keeps all of its digits.
+    #[inline]
+    pub(crate) fn exact_form(&mut self) -> Parsed<Form> {
+        if let Some(b'0'..=b'9') = self.peek()? {
+            if let Some(number) = self.small_integer() {
+                return Ok(Form::Int(number));
+            }
+            let start = self.position;
+            let token = self.token();
+            if token.contains(&b'.') && token.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.')) {
+                return Ok(Form::Number(String::from_utf8_lossy(token).into_owned()));
+            }
+            self.position = start;
+        }
+        self.form()
+    }
+
     /// Parses a form that cannot affect a verdict, such as an error. Malformed tokens are kept as symbols.
     pub(crate) fn lenient_form(&mut self) -> Parsed<Form> {
         self.is_lenient = true;

@@ -92,9 +92,21 @@ impl<R: Read> Forms<R> {
         }
     }
 
-    /// Returns the start of the last line, if it has failed to parse because it is torn.
-    pub(crate) fn torn(&self) -> Option<Place> {
-        self.torn
+    /// Like [`Forms::next_with`], but a torn last line ends the stream. Returns `false` at the end.
+    #[inline]
+    pub(crate) fn next_whole(
+        &mut self,
+        parse: impl FnMut(&mut Parser<'_>) -> Parsed<()>,
+    ) -> Result<bool, ParseError> {
+        match self.next_with(parse) {
+            Err(_) if self.torn.is_some() => Ok(false),
+            entry => Ok(entry?.is_some()),
+        }
+    }
+
+    /// Describes the last line, if it has failed to parse because it is torn.
+    pub(crate) fn omitted(&self) -> Option<String> {
+        self.torn.map(|place| format!("the last record is torn and is left out ({place})"))
     }
 
     /// At least doubles the unread bytes, so that the repeated attempts on a long form take linear time.

@@ -92,6 +92,13 @@ impl Form {
         }
     }
 
+    /// Returns the named fields of a map or record.
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &Form)> {
+        let map = if let Form::Tagged(_, form) = self { form } else { self };
+        let entries = if let Form::Map(entries) = map { &entries[..] } else { &[] };
+        entries.iter().filter_map(|(key, value)| Some((key.name()?, value)))
+    }
+
     /// Compares structurally: the order within sets and maps does not count.
     pub(crate) fn equals(&self, other: &Form) -> bool {
         self == other || self.to_value() == other.to_value()

@@ -94,6 +94,15 @@ pub(super) fn lines(entries: Vec<Entry>) -> Vec<Line> {
     lines
 }
 
+/// Like [`lines`], for the start of a file, whose last operation may be cut off.
+pub(super) fn first_lines(sample: impl Read) -> Vec<Line> {
+    let mut entries = Vec::new();
+    let _cut_off = read_into(&mut entries, sample);
+    let mut lines = lines(entries);
+    lines.retain(|line| line.kind == Kind::Invoke);
+    lines
+}
+
 /// Decodes an operation that [`lines`] produced.
 pub(crate) fn decode(op: &Op) -> Result<(Request, Option<Response>), String> {
     let request = request(&op.argument)?;

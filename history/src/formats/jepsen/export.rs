@@ -86,7 +86,9 @@ impl Shape {
             | Format::JepsenVersions
             | Format::JepsenLog
             | Format::PorcupineKv
-            | Format::Etcd => None,
+            | Format::Etcd
+            | Format::Csv
+            | Format::Records => None,
         }
     }
 }

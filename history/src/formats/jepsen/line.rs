@@ -1,9 +1,11 @@
 //! One entry of a Jepsen history: an invocation or a completion.
 
+use super::dialect::Dialect;
 use crate::formats::edn::parser::{Fields, Parsed, Parser};
 use crate::formats::edn::plain;
 use crate::formats::edn::value::Form;
 use crate::formats::error::{ParseError, Place};
+use crate::formats::time::Stamp;
 
 /// Marks a read that ran after the system had healed.
 pub(super) const FINAL_FIELD: &str = "final?";
@@ -17,7 +19,7 @@ pub(super) const CREATED_FIELD: &str = "ordeal/made";
 pub(super) const REPLACED_FIELD: &str = "ordeal/replaced";
 pub(super) const SEEN_FIELD: &str = "ordeal/seen";
 /// The id of an operation of one of our own files. It is never written.
-pub(super) const ID_FIELD: &str = "ordeal/op";
+pub(crate) const ID_FIELD: &str = "ordeal/op";
 /// Turns off the inference of [`super::layout`].
 pub(super) const EXACT_FIELD: &str = "ordeal/exact";
 
@@ -31,7 +33,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(super) fn of(form: &Form) -> Result<Kind, String> {
+    pub(crate) fn of(form: &Form) -> Result<Kind, String> {
         let kind = match form.name().map(|name| name.strip_prefix(':').unwrap_or(name)) {
             Some("invoke") => Kind::Invoke,
             Some("ok") => Kind::Ok,
@@ -137,12 +139,13 @@ impl Default for Line {
 
 impl Line {
     /// Overwrites the line with a map such as `{:process 0, :type :invoke, :f :read, :value nil}`.
-    pub(super) fn parse(&mut self, parser: &mut Parser<'_>) -> Parsed<()> {
+    pub(super) fn parse(&mut self, parser: &mut Parser<'_>, dialect: &Dialect) -> Parsed<()> {
         let place = parser.place();
         let invalid = |detail: String| Box::new(ParseError::invalid(place, detail));
         (self.place, self.value) = (place, None);
         self.others.clear();
-        let mut entry = Entry { line: self, process: None, kind: None, f: None, time: None, index: None };
+        let mut entry =
+            Entry { line: self, dialect, process: None, kind: None, f: None, time: None, index: None };
         let is_map = parser.fields(&mut entry)?;
         let Entry { process, kind, f, time, index, .. } = entry;
         self.index = index.and_then(|index| u64::try_from(index.integer()?).ok());
@@ -162,12 +165,9 @@ impl Line {
             None => return Err(invalid("the map has no :f".to_owned())),
             Some(f) => f,
         };
-        self.time_ns = match &time {
-            None | Some(Form::Nil) => None,
-            // Jepsen writes -1 for an unknown time.
-            Some(Form::Int(time)) => u64::try_from(*time).ok(),
-            Some(form) => return Err(invalid(format!(":time is {form}, expected whole nanoseconds"))),
-        };
+        let time_ns =
+            Stamp::of_form(time.as_ref().unwrap_or(&Form::Nil)).and_then(|stamp| stamp.to_ns(dialect.unit()));
+        self.time_ns = time_ns.map_err(|detail| invalid(format!(":time {detail}")))?;
         Ok(())
     }
 
@@ -219,6 +219,7 @@ pub(crate) fn is_nemesis(process: &Form) -> bool {
 /// A line that is being parsed, with the fields that are interpreted at its end.
 struct Entry<'a> {
     line: &'a mut Line,
+    dialect: &'a Dialect,
     process: Option<Form>,
     kind: Option<Form>,
     f: Option<Form>,
@@ -228,16 +229,20 @@ struct Entry<'a> {
 
 impl Fields for Entry<'_> {
     fn parse_value(&mut self, name: &[u8], parser: &mut Parser<'_>) -> Parsed<()> {
-        let is_fault = name == b"value" && self.process.as_ref().is_some_and(is_nemesis);
-        let slot = match name {
+        let field = self.dialect.translate(name);
+        let is_fault = field == b"value" && self.process.as_ref().is_some_and(is_nemesis);
+        let slot = match field {
             b"process" => &mut self.process,
             b"type" => &mut self.kind,
             b"f" => &mut self.f,
             b"value" => &mut self.line.value,
             b"time" => &mut self.time,
             b"index" => return parser.form().map(|form| self.index = Some(form)),
+            b"key" => return parser.form().map(|form| self.line.others.push(("key".to_owned(), form))),
+            // Another field has taken the name of this one.
+            b"" if !name.is_empty() => return parser.lenient_form().map(drop),
             _ => {
-                let form = if name == b"key" { parser.form() } else { parser.lenient_form() }?;
+                let form = parser.lenient_form()?;
                 self.line.others.push((String::from_utf8_lossy(name).into_owned(), form));
                 return Ok(());
             }
@@ -246,13 +251,20 @@ impl Fields for Entry<'_> {
             let detail = format!("the map has :{} twice", String::from_utf8_lossy(name));
             return Err(Box::new(ParseError::invalid(self.line.place, detail)));
         }
-        *slot = Some(if is_fault { parser.lenient_form() } else { parser.form() }?);
+        *slot = Some(match field {
+            b"time" => parser.exact_form()?,
+            _ if is_fault => parser.lenient_form()?,
+            _ => parser.form()?,
+        });
         Ok(())
     }
 
     /// Expects the fields in the order in which Jepsen writes them, which spares it a search for their names.
     #[inline(always)]
     fn take_plain<'a>(&mut self, mut text: &'a [u8]) -> &'a [u8] {
+        if !self.dialect.has_jepsens_names() {
+            return text;
+        }
         loop {
             let length = text.len();
             take_scalar(&mut text, b":index ", &mut self.index);
@@ -292,7 +304,7 @@ mod tests {
     fn parse(text: &str) -> String {
         let mut line = Line::default();
         let mut parser = Parser::new(text.as_bytes(), Syntax::Edn);
-        let result = line.parse(&mut parser);
+        let result = line.parse(&mut parser, &Dialect::default());
         format!("{:?} up to {}", result.map(|()| line), parser.position.at)
     }
 

@@ -3,6 +3,7 @@
 //! Each syntax yields [`Line`]s. One matcher ([`operations`]) pairs them into untyped operations for every
 //! model, and [`key_value`], [`objects`] and [`txn`] give those their types. [`export`] goes the other way.
 
+pub(crate) mod dialect;
 pub(crate) mod export;
 mod export_txn;
 pub(crate) mod key_value;
@@ -18,10 +19,11 @@ pub(crate) mod txn;
 
 use std::io::Read;
 
-use super::Format;
 use super::edn::parser::Syntax;
 use super::edn::stream::Forms;
 use super::error::ParseError;
+use super::{Form, Format};
+use dialect::Dialect;
 use line::Line;
 
 /// A source of invocations and completions.
@@ -33,29 +35,47 @@ pub(crate) trait Lines {
     fn omitted(&self) -> Option<String> {
         None
     }
+
+    /// Returns warnings about the file. Complete only at the end.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Whether the lines were sorted by their times, so that equal times are concurrent.
+    fn follow_times(&self) -> bool {
+        false
+    }
+
+    /// Returns the clients as the file names them, if the processes are not simply those.
+    fn clients(&self) -> Option<&[Form]> {
+        None
+    }
+}
+
+/// The maps of a file in EDN or JSON.
+struct Entries<R> {
+    forms: Forms<R>,
+    dialect: Dialect,
 }
 
 /// Reads a stream in one of Jepsen's formats.
-pub(super) fn lines<'a>(inner: impl Read + 'a, format: Format) -> Box<dyn Lines + 'a> {
+pub(super) fn lines<'a>(inner: impl Read + 'a, format: Format, dialect: Dialect) -> Box<dyn Lines + 'a> {
     match format {
         Format::JepsenText | Format::JepsenLog => {
             Box::new(text::Text::new(inner, format == Format::JepsenLog))
         }
-        Format::Elle => Box::new(Forms::new(inner, Syntax::Json)),
-        _ => Box::new(Forms::new(inner, Syntax::Edn)),
+        Format::Elle => Box::new(Entries { forms: Forms::new(inner, Syntax::Json), dialect }),
+        _ => Box::new(Entries { forms: Forms::new(inner, Syntax::Edn), dialect }),
     }
 }
 
-impl<R: Read> Lines for Forms<R> {
+impl<R: Read> Lines for Entries<R> {
     fn read(&mut self, line: &mut Line) -> Result<bool, ParseError> {
-        match self.next_with(|parser| line.parse(parser)) {
-            Err(_) if self.torn().is_some() => Ok(false),
-            entry => Ok(entry?.is_some()),
-        }
+        self.forms.next_whole(|parser| line.parse(parser, &self.dialect))
     }
 
     fn omitted(&self) -> Option<String> {
-        self.torn().map(|place| format!("the last record is torn and is left out ({place})"))
+        self.forms.omitted()
     }
 }
 

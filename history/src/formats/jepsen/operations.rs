@@ -1,7 +1,7 @@
 //! Pairs invocations with completions, for every model. Only pending operations are held in memory.
 //!
 //! The order of the lines is the real-time order, as it is for Jepsen's checkers. Timestamps that are missing
-//! or do not increase are adjusted to follow it.
+//! or do not increase are adjusted to follow it. Only lines that were sorted by their times keep equal times.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,6 +145,7 @@ pub(crate) struct Matcher {
 
 impl Matcher {
     pub(crate) fn new(lines: Box<dyn Lines>, rules: Rules) -> Self {
+        let clock = Clock { keeps_ties: lines.follow_times(), ..Clock::default() };
         Matcher {
             lines,
             line: Line::default(),
@@ -154,7 +155,7 @@ impl Matcher {
             names: BTreeMap::new(),
             next_id: 0,
             has_seen_pair: false,
-            clock: Clock::default(),
+            clock,
             final_times: BTreeSet::new(),
             overridden: Occurrences::default(),
             moved: Occurrences::default(),
@@ -198,7 +199,7 @@ impl Matcher {
                 .describe("the value of an :ok differs from that of its invocation, and replaces it"),
             self.uninvoked.describe("transactions have no invocation, so their start times are unknown"),
         ];
-        warnings.into_iter().flatten().chain(self.omitted()).collect()
+        warnings.into_iter().flatten().chain(self.lines.warnings()).chain(self.omitted()).collect()
     }
 
     pub(crate) fn caveats(&self) -> Caveats {
@@ -305,6 +306,8 @@ impl Matcher {
             Function::Read | Function::Write | Function::Cas | Function::Txn => true,
             _ if is_nemesis(process) => false,
             Function::Other if self.rules.is_transactional || self.rules.is_untyped => true,
+            // The logs of clients have no other processes.
+            Function::Other if self.clock.keeps_ties => true,
             Function::Other => known.is_some() || process.name().is_none(),
             _ => true,
         };
@@ -447,9 +450,11 @@ fn replaces_argument(op: &Op, value: &Form) -> bool {
     }
 }
 
-/// Assigns strictly increasing times to lines.
+/// Assigns increasing times to lines.
 #[derive(Default)]
 struct Clock {
+    /// Whether lines with equal times are concurrent, so that their times must stay equal.
+    keeps_ties: bool,
     last_ns: Option<u64>,
     /// The latest timestamps written on a completion and on an invocation.
     latest_ns: [u64; 2],
@@ -462,7 +467,9 @@ struct Clock {
 impl Clock {
     fn tick(&mut self, line: &Line, is_client: bool) -> u64 {
         let after_last = |gap_ns| self.last_ns.map_or(0, |last_ns| last_ns.saturating_add(gap_ns));
-        let time_ns = line.time_ns.map_or(after_last(STEP_NS), |written_ns| written_ns.max(after_last(1)));
+        let time_ns = line.time_ns.map_or(after_last(STEP_NS), |written_ns| {
+            written_ns.max(after_last(u64::from(!self.keeps_ties)))
+        });
         match line.time_ns {
             None => self.has_guessed = true,
             Some(written_ns) if !is_client => return written_ns,

@@ -1,0 +1,108 @@
+//! How a file of events departs from Jepsen's own: by the names of its fields, and by the unit of its times.
+//!
+//! The first entries decide. A field takes the place of one of Jepsen's only if they lack that one.
+
+use std::io::Read;
+
+use crate::formats::columns::{Columns, Role};
+use crate::formats::edn::parser::Syntax;
+use crate::formats::edn::stream::Forms;
+use crate::formats::error::{ParseError, Place};
+use crate::formats::time::{Stamp, Unit};
+
+/// The entries that are searched for a time with a fraction. A clock rarely strikes so many whole seconds.
+const SAMPLE_ENTRIES: usize = 128;
+
+/// The fields of an event, with Jepsen's names for them.
+const FIELDS: [(Role, &str); 6] = [
+    (Role::Type, "type"),
+    (Role::Client, "process"),
+    (Role::Op, "f"),
+    (Role::Time, "time"),
+    (Role::Value, "value"),
+    (Role::Key, "key"),
+];
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Dialect {
+    renamed: Vec<Renamed>,
+    /// The unit that the user or the name of the field states.
+    pub(crate) stated_unit: Option<Unit>,
+    /// The unit that the fractions suggest.
+    pub(crate) implied_unit: Option<Unit>,
+    /// Whether the first entries are intact and have no times.
+    pub(crate) is_timeless: bool,
+}
+
+#[derive(Debug, Clone)]
+struct Renamed {
+    in_file: String,
+    in_jepsen: &'static str,
+}
+
+impl Dialect {
+    /// Examines the start of a file. Damage is left to the reader, which reports it.
+    pub(crate) fn of(sample: impl Read, syntax: Syntax, columns: &Columns) -> Result<Dialect, ParseError> {
+        let mut forms = Forms::new(sample, syntax);
+        let mut entries = Vec::new();
+        while entries.len() < SAMPLE_ENTRIES
+            && let Ok(Some((entry, _))) = forms.next_form()
+        {
+            entries.push(entry);
+        }
+        if entries.is_empty() {
+            return Ok(Dialect::default());
+        }
+        let mut names: Vec<&str> =
+            entries.iter().flat_map(|entry| entry.fields()).map(|(name, _)| name).collect();
+        names.sort_unstable();
+        names.dedup();
+        if let Some(detail) = columns.missing(&names) {
+            return Err(ParseError::invalid(Place::START, detail));
+        }
+        let mut dialect = Dialect { is_timeless: true, ..Dialect::default() };
+        for (role, in_jepsen) in FIELDS {
+            let found = if columns.given(role).is_some() {
+                columns.find(role, names.iter().copied())
+            } else if names.contains(&in_jepsen) || matches!(role, Role::Value | Role::Key) {
+                names.iter().position(|name| *name == in_jepsen)
+            } else {
+                // A `timestamp` that only some entries have is the system's, and not the client's.
+                let is_everywhere = |name: &str| entries.iter().all(|entry| !entry.get(name).is_nil());
+                columns.find(role, names.iter().map(|name| if is_everywhere(name) { name } else { "" }))
+            };
+            let Some(in_file) = found.map(|at| names.remove(at)) else { continue };
+            if in_file != in_jepsen {
+                dialect.renamed.push(Renamed { in_file: in_file.to_owned(), in_jepsen });
+                // A field that has Jepsen's name for something else must not be taken for it.
+                dialect.renamed.push(Renamed { in_file: in_jepsen.to_owned(), in_jepsen: "" });
+            }
+            if role == Role::Time {
+                let stamps = entries.iter().filter_map(|entry| Stamp::of_form(entry.get(in_file)).ok());
+                dialect.implied_unit = stamps.filter_map(Stamp::implied_unit).min();
+                dialect.stated_unit = columns.unit_of(in_file);
+                dialect.is_timeless = false;
+            }
+        }
+        dialect.renamed.sort_by_key(|renamed| renamed.in_jepsen.is_empty());
+        Ok(dialect)
+    }
+
+    /// Returns Jepsen's name for a field, which is empty if the field has no meaning.
+    #[inline]
+    pub(super) fn translate<'a>(&self, name: &'a [u8]) -> &'a [u8] {
+        if self.renamed.is_empty() {
+            return name;
+        }
+        let found = self.renamed.iter().find(|renamed| renamed.in_file.as_bytes() == name);
+        found.map_or(name, |renamed| renamed.in_jepsen.as_bytes())
+    }
+
+    pub(super) fn has_jepsens_names(&self) -> bool {
+        self.renamed.is_empty()
+    }
+
+    pub(super) fn unit(&self) -> Option<Unit> {
+        self.stated_unit.or(self.implied_unit)
+    }
+}

@@ -1,0 +1,131 @@
+//! Presents an [`Input`] of any format as Jepsen's entries, in real-time order.
+
+use std::io::Read;
+use std::sync::Arc;
+
+use super::detect::{Detected, SAMPLE_BYTES};
+use super::error::{FormatError, ParseError, Place};
+use super::jepsen::{self, Lines, export};
+use super::order::merge::Merge;
+use super::order::survey::{Watched, survey};
+use super::table::{Audience, Table};
+use super::time::Unit;
+use super::{Format, Input, Order, Reader, Record, etcd, read_ahead};
+
+impl Input {
+    /// Returns the lines of all files. `detected` is the result of [`Input::open`].
+    pub(super) fn lines(
+        &self,
+        detected: Detected,
+        audience: Audience,
+    ) -> Result<Box<dyn Lines>, FormatError> {
+        if !self.other_files.is_empty() {
+            return self.merged_lines(audience);
+        }
+        if let Some(mut schema) = detected.schema {
+            schema.needs_client_order = self.needs_client_order;
+            let table = Table::read(detected.stream, schema, audience);
+            return Ok(Box::new(table.map_err(|error| self.in_file(error))?));
+        }
+        match detected.format {
+            Format::Etcd => {
+                let entries = etcd::read_with_watches(&self.file(), detected.stream)?;
+                Ok(Box::new(etcd::lines(entries).into_iter()))
+            }
+            Format::Ordeal | Format::Binary => {
+                let mut reader = Reader::open(&self.path, self.format)?;
+                self.exported(
+                    std::iter::from_fn(|| reader.next_record().transpose()).collect::<Result<_, _>>()?,
+                )
+            }
+            _ => self.events(detected),
+        }
+    }
+
+    /// Like [`Input::lines`], for a caller that does not care about their order.
+    pub(super) fn unordered_lines(&self, detected: Detected) -> Result<Box<dyn Lines>, FormatError> {
+        let audience = if self.is_untyped { Audience::Own } else { Audience::Registers };
+        let mut input = self.clone();
+        input.order = Some(Order::Lines);
+        input.lines(detected, audience)
+    }
+
+    /// Returns the lines at the start of the file, in bounded time.
+    pub(super) fn first_lines(&self) -> Result<Box<dyn Lines>, FormatError> {
+        let Detected { stream, format, dialect, schema, .. } = self.open()?;
+        let sample = stream.take(SAMPLE_BYTES);
+        if let Some(schema) = schema {
+            return Ok(Box::new(Table::read_sample(sample, schema).map_err(|error| self.in_file(error))?));
+        }
+        match format {
+            Format::Etcd => Ok(Box::new(etcd::first_lines(sample).into_iter())),
+            Format::Ordeal | Format::Binary => {
+                let mut reader = Reader::on(&self.path, sample, Some(format))?;
+                self.exported(std::iter::from_fn(|| reader.next_record().ok()?).collect())
+            }
+            _ => Ok(jepsen::lines(sample, format, dialect)),
+        }
+    }
+
+    fn exported(&self, records: Vec<Record>) -> Result<Box<dyn Lines>, FormatError> {
+        let lines = export::lines_of(records).map_err(|detail| self.invalid(Place::START, detail))?;
+        Ok(Box::new(lines.into_iter()))
+    }
+
+    /// Reads a file that has a line for each invocation and each completion.
+    fn events(&self, detected: Detected) -> Result<Box<dyn Lines>, FormatError> {
+        let order = match self.order.or(self.findings.order.get().copied()) {
+            Some(order) => Some(order),
+            None if detected.dialect.is_timeless || !self.file().is_file() => Some(Order::Lines),
+            None if self.may_restart && !self.findings.is_suspect() => None,
+            None => Some(self.infer_order()?),
+        };
+        let mut lines = read_ahead::lines(detected.stream, detected.format, detected.dialect);
+        Ok(match order {
+            None => Box::new(Watched::new(lines, Arc::clone(&self.findings))),
+            Some(Order::Lines) => lines,
+            Some(Order::Times) => {
+                let mut merge = Merge::default();
+                merge.add(&mut *lines, None).map_err(|error| self.in_file(error))?;
+                if self.order.is_none() {
+                    merge.warn("the lines are not in real-time order, so the times order the operations");
+                }
+                Box::new(merge.finish().map_err(|error| self.in_file(error))?)
+            }
+        })
+    }
+
+    fn infer_order(&self) -> Result<Order, FormatError> {
+        let Detected { stream, format, dialect, .. } = self.open()?;
+        let mut lines = read_ahead::lines(stream, format, dialect);
+        let order = survey(&mut *lines, format).map_err(|error| self.in_file(error))?;
+        Ok(*self.findings.order.get_or_init(|| order))
+    }
+
+    fn merged_lines(&self, audience: Audience) -> Result<Box<dyn Lines>, FormatError> {
+        let mut parts = Vec::new();
+        let mut unit: Option<Unit> = None;
+        for path in std::iter::once(&self.path).chain(&self.other_files) {
+            let mut part = Input::new(path, self.format);
+            part.columns = self.columns.clone();
+            part.order = self.order;
+            part.needs_client_order = self.needs_client_order;
+            let implied_unit = *part.open()?.implied_unit();
+            unit = unit.into_iter().chain(implied_unit).min();
+            parts.push(part);
+        }
+        let mut merge = Merge::default();
+        for (number, part) in (1..).zip(&parts) {
+            let mut detected = part.open()?;
+            // The times of one client may all be whole seconds.
+            *detected.implied_unit() = unit;
+            let mut lines = part.lines(detected, audience)?;
+            merge.add(&mut *lines, Some(number)).map_err(|error| part.in_file(error))?;
+        }
+        Ok(Box::new(merge.finish().map_err(|error| self.in_file(error))?))
+    }
+
+    fn in_file(&self, error: ParseError) -> FormatError {
+        error.in_file(&self.file())
+    }
+}
