@@ -70,8 +70,9 @@ fn elle_output_is_one_array_of_micro_operations() {
 #[test]
 fn timestamps_that_contradict_the_lines_are_quoted_as_written() {
     let file = case("time-order-a.json");
-    run("check", &file, "").exits(0).stderr_has("4000000000");
-    let rows = run("show", &file, "--key register --json").exits(0).stdout;
+    run("check", &file, "").exits(10);
+    run("check", &file, "--order lines").exits(0).stderr_has("4000000000");
+    let rows = run("show", &file, "--order lines --key register --json").exits(0).stdout;
     assert_eq!(json(rows.lines().last().expect("three rows"))["invoked_ns"], 4_000_000_000_u64);
 }
 

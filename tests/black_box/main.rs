@@ -84,6 +84,7 @@ mod store;
 mod stored_results;
 mod systems;
 mod tab;
+mod tables;
 #[path = "../../examples/tickets/tests/tickets.rs"]
 mod tickets;
 mod triggers;

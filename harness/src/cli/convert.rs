@@ -1,6 +1,7 @@
 //! `ordeal convert`.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use ordeal_history::formats::{Conversion, Converted, FaultNote, Format, FormatError, edn_text};
@@ -28,7 +29,7 @@ use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
       write to standard output
 
 Formats (docs/formats.md): ordeal (.jsonl), binary (.ohb), jepsen (.edn), jepsen-text (.txt), elle (.json). \
-Read only: jepsen-log, jepsen-versions, porcupine-kv, etcd.
+Read only: jepsen-log, jepsen-versions, porcupine-kv, etcd, csv, records.
 
 Exit codes: 0 converted, 3 the input is missing or damaged, 2 a flag is wrong or a key does not occur, 13 the \
 output cannot be written.")]
@@ -73,7 +74,8 @@ pub(super) fn execute(args: &ConvertArgs) -> CommandResult {
             "converting does not run your own {role}\nhint: leave out --{role}"
         )));
     }
-    let subject = args.history.open(&args.input)?;
+    // A conversion has no time limit.
+    let subject = args.history.open_with(&args.input, &args.history.with, Duration::MAX)?;
     let from = subject.pipeline.input.detected_format().map_err(input_error)?;
     let totals = write_atomically(&args.output, |part| write(args, &subject, part, to))?;
     print_summary(args, from, to, totals)

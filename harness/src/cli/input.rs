@@ -1,20 +1,18 @@
 //! The flags and the input that `check`, `show`, `report` and `convert` share.
 
 use std::collections::BTreeSet;
-use std::fs::{File, FileType};
-use std::io;
-use std::os::fd::IntoRawFd;
+use std::fs::FileType;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::check::{Analysis, CheckError, Checked, Consistency, Pipeline, Strictness};
 use ordeal_history::display::{printable, shell_word};
-use ordeal_history::formats::{Format, Input, Origins, is_report};
+use ordeal_history::formats::{Columns, Format, Input, Order, Origins, is_report};
 use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, Verdict};
 use ordeal_output::exit::Cause;
@@ -62,6 +60,15 @@ pub(super) struct HistoryArgs {
     /// The format of the input [default: detected]
     #[arg(long, visible_alias = "from", value_name = "FORMAT")]
     format: Option<Format>,
+    /// The columns or fields whose names are unusual, e.g. op=kind,call=t0,return=t1 (docs/formats.md)
+    #[arg(long, value_name = "MEANING=NAME,…")]
+    columns: Option<Columns>,
+    /// Whether the lines or the times give the order of events [default: inferred]
+    #[arg(long, value_name = "lines|times")]
+    order: Option<Order>,
+    /// Further files of the same history, such as the logs of other clients
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    pub(super) with: Vec<String>,
     /// The time limit for reading, checking and explaining one file
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
     timeout: Duration,
@@ -90,6 +97,14 @@ pub(super) struct Subject {
     /// A warning that only such a program needs.
     pub(super) key_guess: Option<&'static str>,
     pub(super) watchdog: Watchdog,
+}
+
+/// The files of a history, and what is left of its limits after they were found.
+struct Located {
+    path: PathBuf,
+    other_files: Vec<PathBuf>,
+    run: Option<RunDir>,
+    watchdog: Watchdog,
 }
 
 /// A directory with the logs and the result of a test.
@@ -138,11 +153,29 @@ impl HistoryArgs {
 
     /// Opens a file, a directory, a stream or a run.
     pub(super) fn open(&self, what: &str) -> Result<Subject, Failure> {
-        if let Some((role, program)) = self.program() {
-            return self.open_for_program(what, role, program);
+        self.open_with(what, &self.with, self.timeout)
+    }
+
+    /// Returns the time limit for one history.
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// Opens a history that continues in the files `others`. Streams must end within `stream_time`.
+    pub(super) fn open_with(
+        &self,
+        what: &str,
+        others: &[String],
+        stream_time: Duration,
+    ) -> Result<Subject, Failure> {
+        if let Some((role, _)) = self.program() {
+            self.refuse_unused_flags(role).map_err(usage_error)?;
         }
-        let (path, run) = locate(what, &self.store.store).map_err(input_error)?;
-        let watchdog = Watchdog::new(self.timeout, self.memory);
+        let located = self.locate(what, others, stream_time)?;
+        if let Some((role, program)) = self.program() {
+            return self.open_for_program(what, located, role, program);
+        }
+        let Located { path, other_files, run, watchdog } = located;
         let budget = watchdog.budget();
         let stored = run.as_ref().map(|run| self.history_of(run, &budget)).transpose();
         let stored = stored.map_err(input_error)?;
@@ -166,8 +199,8 @@ impl HistoryArgs {
             model => model,
         };
         let mut input = stored.as_ref().map_or_else(|| Input::new(&path, None), |it| it.recording.input());
-        (input.format, input.independent) =
-            (self.format.or(input.format), self.independent.or(input.independent));
+        self.apply(&mut input);
+        input.other_files = other_files;
         input.initial.clone_from(&self.initial);
         let path = input.path.clone();
         let mut pipeline = Pipeline::new(input, model).map_err(input_error)?;
@@ -185,20 +218,24 @@ impl HistoryArgs {
     }
 
     /// Opens a history for the user's own model or checker.
-    fn open_for_program(&self, what: &str, role: Role, program: &Program) -> Result<Subject, Failure> {
-        self.refuse_unused_flags(role).map_err(usage_error)?;
-        let (path, run) = locate(what, &self.store.store).map_err(input_error)?;
+    fn open_for_program(
+        &self,
+        what: &str,
+        located: Located,
+        role: Role,
+        program: &Program,
+    ) -> Result<Subject, Failure> {
+        let Located { path, other_files, run, watchdog } = located;
         if let Some(file) = program.missing_file() {
             let (role, file) = (role.name(), printable(file));
             return Err(usage_error(anyhow!("--{role}: there is no file {file}\nhint: check the path")));
         }
-        let watchdog = Watchdog::new(self.timeout, self.memory);
         let mut input = Input::new(&path, None);
         if let Some(run) = &run {
             input = histories::of_run(run, &watchdog.budget()).map_err(input_error)?[0].recording.input();
         }
-        input.format = self.format.or(input.format);
-        input.independent = self.independent.or(input.independent);
+        self.apply(&mut input);
+        input.other_files = other_files;
         let key_guess = input.forget_functions().map_err(input_error)?;
         let mut pipeline = Pipeline::new(input, None).map_err(input_error)?;
         pipeline.keys.clone_from(&self.key);
@@ -208,6 +245,37 @@ impl HistoryArgs {
         let program = Some((role, program.clone()));
         let objects = if self.independent == Some(false) { Objects::One } else { Objects::PerKey };
         Ok(Subject { program, objects, key_guess, ..Subject::new(what, pipeline, run, watchdog) })
+    }
+
+    /// Applies the flags that say how to read a file.
+    pub(super) fn apply(&self, input: &mut Input) {
+        input.format = self.format.or(input.format);
+        input.independent = self.independent.or(input.independent);
+        input.order = self.order.or(input.order);
+        input.columns = self.columns.clone().unwrap_or_default();
+    }
+
+    /// Finds the files of a history, and copies those that are streams.
+    fn locate(&self, what: &str, others: &[String], stream_time: Duration) -> Result<Located, Failure> {
+        let started = Instant::now();
+        let file = |name: &str| match stream(name) {
+            Some(stream) => super::stream::buffered(name, stream, started, stream_time),
+            None => Ok(PathBuf::from(name)),
+        };
+        let run = if is_history(what) {
+            None
+        } else {
+            Some(find_run(what, &self.store.store).map_err(input_error)?)
+        };
+        if run.is_some() && !others.is_empty() {
+            return Err(usage_error(anyhow!(
+                "--with: `{what}` is a run, which has all of its clients\nhint: leave it out"
+            )));
+        }
+        let path = run.as_ref().map_or_else(|| file(what), |run| Ok(run.history()))?;
+        let other_files = others.iter().map(|name| file(name)).collect::<Result<_, _>>()?;
+        let watchdog = Watchdog::new(self.timeout, self.memory).after(started.elapsed());
+        Ok(Located { path, other_files, run, watchdog })
     }
 
     /// Refuses the flags that the user's program would not get.
@@ -263,7 +331,11 @@ impl Subject {
     fn new(what: &str, pipeline: Pipeline, run: Option<RunDir>, watchdog: Watchdog) -> Subject {
         let events = run.as_ref().and_then(|run| run.read_events().ok());
         let spans = events.map(|events| spans(&events)).unwrap_or_default();
-        let name = if run.is_some() { pipeline.input.path.display().to_string() } else { what.to_owned() };
+        let name = match pipeline.input.other_files.len() {
+            0 if run.is_some() => pipeline.input.path.display().to_string(),
+            0 => what.to_owned(),
+            others => format!("{what} and {others} more"),
+        };
         Subject {
             name,
             pipeline,
@@ -381,25 +453,11 @@ pub(super) fn stream(what: &str) -> Option<&Path> {
     (what == "-" || path.metadata().is_ok_and(|found| is_stream(found.file_type()))).then_some(path)
 }
 
-fn locate(what: &str, store: &Path) -> anyhow::Result<(PathBuf, Option<RunDir>)> {
-    if let Some(stream) = stream(what) {
-        return Ok((buffered(stream).with_context(|| format!("read `{what}`"))?, None));
-    }
-    if is_history(what) {
-        return Ok((what.into(), None));
-    }
+fn find_run(what: &str, store: &Path) -> anyhow::Result<RunDir> {
     super::night::refuse(what, store)?;
-    let run = Store::at(store).find(what).map_err(|_| {
+    Store::at(store).find(what).map_err(|_| {
         anyhow!("`{what}` is not a history, a directory with one, or a run\nhint: check the path; `ordeal list` shows the runs in {}", store.display())
-    })?;
-    Ok((run.history(), Some(run)))
-}
-
-/// Copies a stream to an unnamed file, because a history is read more than once.
-fn buffered(stream: &Path) -> io::Result<PathBuf> {
-    let mut file = tempfile::tempfile()?;
-    io::copy(&mut File::open(stream)?, &mut file)?;
-    Ok(PathBuf::from(format!("/proc/self/fd/{}", file.into_raw_fd())))
+    })
 }
 
 /// The number of keys that a hint suggests.

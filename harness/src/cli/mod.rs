@@ -28,6 +28,7 @@ mod serve;
 mod settings;
 mod show;
 mod shrink;
+mod stream;
 mod system;
 mod time;
 mod watchdog;

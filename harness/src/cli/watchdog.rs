@@ -27,6 +27,8 @@ const ADDRESS_SPACE_FACTOR: u64 = 6;
 #[derive(Clone, Copy)]
 pub(super) struct Watchdog {
     time: Duration,
+    /// The part of `time` that has passed before the check begins.
+    spent: Duration,
     memory_bytes: usize,
     /// The setting that determines `memory_bytes`.
     memory_source: &'static str,
@@ -40,13 +42,21 @@ impl Watchdog {
         });
         let (memory_bytes, memory_source) =
             limits.fold((memory_mib.saturating_mul(1 << 20), "--memory"), Ord::min);
-        Watchdog { time, memory_bytes, memory_source }
+        Watchdog { time, spent: Duration::ZERO, memory_bytes, memory_source }
+    }
+
+    /// Returns the limits that remain when `spent` has passed.
+    pub(super) fn after(self, spent: Duration) -> Watchdog {
+        Watchdog { spent, ..self }
     }
 
     /// Returns the limits of the search, which leave some memory for the history.
     pub(super) fn budget(self) -> Budget {
         let share_bytes = self.memory_bytes.max(MEMORY_BYTES_MIN) / 4 * 3;
-        Budget { time: self.time, memory_bytes: self.memory_bytes.min(share_bytes) }
+        Budget {
+            time: self.time.saturating_sub(self.spent),
+            memory_bytes: self.memory_bytes.min(share_bytes),
+        }
     }
 
     /// Runs `work`. Past a limit, `end` gets the reason on another thread, and must end the process.
@@ -77,14 +87,14 @@ impl Watchdog {
     }
 
     fn excess(self, elapsed: Duration, used_bytes: usize) -> Option<String> {
-        let Watchdog { time, memory_bytes, memory_source } = self;
+        let Watchdog { time, spent, memory_bytes, memory_source } = self;
         if used_bytes > memory_bytes.max(MEMORY_BYTES_MIN) {
             return Some(format!(
                 "the check needs more than {} MiB of memory; raise {memory_source}",
                 memory_bytes >> 20
             ));
         }
-        (elapsed > time.saturating_add(GRACE))
+        (spent + elapsed > time.saturating_add(GRACE))
             .then(|| format!("the check needs more than {time:?}; raise --timeout"))
     }
 }

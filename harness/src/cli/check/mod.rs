@@ -1,6 +1,7 @@
 //! `ordeal check`.
 
 mod anomalies;
+mod histories;
 mod origins;
 mod spill;
 #[cfg(test)]
@@ -43,6 +44,7 @@ use ordeal_results::verdict::{
 use ordeal_run::spec::check_measurable;
 use serde::Serialize;
 
+use self::histories::Files;
 use self::origins::CitedOrigins;
 use self::total::Total;
 use super::input::{HistoryArgs, Subject, warn};
@@ -59,6 +61,8 @@ const RESUME_VARIABLE: &str = "ORDEAL_CHECK_RESUME";
       check the history of the newest run again
   ordeal check a.jsonl b.edn.gz jepsen.log
       check several files: one line each, a total, and the worst exit code
+  ordeal check client-1.csv client-2.csv --columns call=sent_ms,return=got_ms
+      check the logs of several clients as one history, ordered by their times
   ordeal check store/latest --model cas-register --initial 0
       check a Jepsen test whose registers start at 0
   ordeal check history.edn --model list-append -c snapshot-isolation
@@ -113,6 +117,9 @@ pub struct CheckArgs {
     /// Add an availability requirement to those of the run, as for `ordeal run --require`; may be repeated
     #[arg(long, value_name = "ASSERTION", value_delimiter = ',', conflicts_with = "key")]
     require: Vec<Requirement>,
+    /// Check each file by itself, even if they look like the logs of one history's clients
+    #[arg(long, conflicts_with = "with")]
+    separately: bool,
     /// Print every anomaly, and not one of each kind
     #[arg(short, long)]
     verbose: bool,
@@ -198,11 +205,12 @@ pub(super) fn execute(args: &CheckArgs) -> CommandResult {
     if let Ok(resumed) = std::env::var(RESUME_VARIABLE) {
         total = serde_json::from_str(&resumed).unwrap_or(total);
     }
-    for file in args.what.iter().skip(total.files) {
-        let result = check_within_limits(args, file, &total);
-        print_result(args, file, result, &mut total)?;
+    let histories = histories::of(args, total.files > 0);
+    for files in histories.iter().skip(total.files) {
+        let result = check_within_limits(args, files, &total);
+        print_result(args, files, result, &mut total)?;
     }
-    match args.what.len() {
+    match histories.len() {
         1 => Ok(total.exit.into()),
         _ if args.json => print_json(&total, total.exit),
         _ => print(&total.text(), total.exit),
@@ -212,11 +220,11 @@ pub(super) fn execute(args: &CheckArgs) -> CommandResult {
 /// Prints and counts the result for one file: in full if it is the only one, and otherwise in one line.
 fn print_result(
     args: &CheckArgs,
-    file: &str,
+    files: &Files<'_>,
     result: Result<Checked, Failure>,
     total: &mut Total,
 ) -> CommandResult {
-    let is_alone = args.what.len() == 1;
+    let Files { first: file, is_alone, .. } = *files;
     let failure = match result {
         Ok(checked) => {
             warn(&checked.warnings);
@@ -231,7 +239,11 @@ fn print_result(
         Err(failure) => failure,
     };
     if args.json {
-        let verdict = if failure.cause == Cause::BadInput { "damaged" } else { "not_judged" };
+        let verdict = match failure.cause {
+            Cause::BadInput => "damaged",
+            Cause::Undecided => "unknown",
+            _ => "not_judged",
+        };
         let error = explain(&failure.error);
         print_json(&CheckFailure { version: 1, file, verdict, exit: failure.cause.code(), error }, 0)?;
     }
@@ -244,8 +256,10 @@ fn print_result(
 }
 
 /// Past a limit, this prints what is known of the file, and does not return.
-fn check_within_limits(args: &CheckArgs, file: &str, total: &Total) -> Result<Checked, Failure> {
-    let subject = Subject { runs_checker: true, ..args.history.open(file)? };
+fn check_within_limits(args: &CheckArgs, files: &Files<'_>, total: &Total) -> Result<Checked, Failure> {
+    let file = files.first;
+    let subject = args.history.open_with(file, &files.others, args.history.timeout())?;
+    let subject = Subject { runs_checker: true, ..subject };
     // A workload's own checker is another process, which must not be left behind.
     if subject.own.is_some() {
         return check(args, file, &subject);
@@ -255,8 +269,8 @@ fn check_within_limits(args: &CheckArgs, file: &str, total: &Total) -> Result<Ch
         || check(args, file, &subject),
         |reason| {
             let (checked, mut total) = (Checked::cut_short(&subject, &reason, started), total.clone());
-            let failure = match print_result(args, file, Ok(checked), &mut total) {
-                Ok(_) if args.what.len() == 1 => std::process::exit(total.exit.into()),
+            let failure = match print_result(args, files, Ok(checked), &mut total) {
+                Ok(_) if files.is_alone => std::process::exit(total.exit.into()),
                 Ok(_) => resume(&total),
                 Err(failure) => failure,
             };
