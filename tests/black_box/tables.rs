@@ -54,6 +54,16 @@ fn a_model_of_ones_own_checks_porcupines_operations() {
     }
 }
 
+/// No order of lines shows that each read touches the other client's write, and follows its own client's.
+#[test]
+fn a_conversion_warns_if_lines_cannot_show_equal_times() {
+    let example = logs();
+    example.write("ties.csv", &format!("{HEADER}1,put,x,a,1,2\n2,put,y,a,1,2\n1,get,y,,2,4\n2,get,x,,2,4\n"));
+    example.run("check ties.csv").exits(0);
+    example.run("convert ties.csv ties.edn").exits(0).stderr_has("equal times");
+    assert!(!example.run("convert a.csv a.edn").exits(0).stderr.contains("warning"));
+}
+
 #[test]
 fn columns_are_named_with_one_flag() {
     let example = logs();

@@ -6,7 +6,7 @@ use std::hash::BuildHasher;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use super::export::Shape;
-use super::line::{Line, is_nemesis};
+use super::line::{Kind, Line, is_nemesis};
 use crate::formats::JsonValue;
 use crate::formats::edn::parser::Syntax;
 use crate::formats::edn::value::Form;
@@ -22,10 +22,16 @@ pub(crate) struct Losses {
     scalars: FxHashMap<u64, u64>,
     /// A value that JSON does not tell from another.
     merged: Option<String>,
+    /// The latest time of a successful completion, and the processes that completed then.
+    completed_ns: Option<u64>,
+    completers: Vec<Form>,
+    /// Whether an invocation follows a completion of another process at the same time.
+    has_broken_tie: bool,
 }
 
 impl Losses {
     pub(crate) fn add(&mut self, shape: Shape, line: &Line) {
+        self.add_time(line);
         match shape {
             _ if is_nemesis(&line.process) => {}
             Shape::Edn => {}
@@ -45,10 +51,31 @@ impl Losses {
         let fields = Vec::from_iter(self.fields.iter().map(|name| format!(":{}", excerpt(name)))).join(", ");
         let loss = match &self.merged {
             Some(value) => format!("JSON does not tell {value} from a value of another type"),
+            None if self.has_broken_tie => "the lines put events with equal times in an order".to_owned(),
             None if fields.is_empty() => return None,
             None => format!("this format has no place for {fields}"),
         };
         Some(format!("{loss}, so the new file may get another verdict"))
+    }
+
+    fn add_time(&mut self, line: &Line) {
+        if line.time_ns.is_none() || self.has_broken_tie {
+            return;
+        }
+        let is_tied = line.time_ns == self.completed_ns;
+        match line.kind {
+            Kind::Invoke if is_tied => {
+                self.has_broken_tie = self.completers.iter().any(|process| *process != line.process);
+            }
+            Kind::Ok => {
+                if !is_tied {
+                    self.completers.clear();
+                }
+                self.completed_ns = line.time_ns;
+                self.completers.push(line.process.clone());
+            }
+            _ => {}
+        }
     }
 
     fn add_json(&mut self, form: &Form) {
