@@ -48,8 +48,8 @@ impl Run<'_> {
     /// `writes` has the writes of the workload.
     pub(super) fn inspect_end_state(&self, cluster: &Cluster, writes: NodeWrites) -> anyhow::Result<()> {
         let session = &self.session;
-        // After an error of the harness, a fault may still be active.
-        if session.interrupt.is_requested() || session.has_problem(Cause::SetUp) {
+        // After an error of the harness, a fault may still be active. In a cluster that is down, no node takes writes.
+        if self.is_abandoned() || session.has_problem(Cause::SetUp) || self.recovery.locked().is_down() {
             return Ok(());
         }
         let faults = FaultTimes::of(&spans(&session.dir.read_events()?), session.origin);
@@ -109,6 +109,14 @@ impl Run<'_> {
         }
     }
 
+    /// Returns whether an interrupt ends these checks. At the end of a night they go on, unless the signal has also
+    /// stopped the nodes.
+    fn is_abandoned(&self) -> bool {
+        let goes_on =
+            self.after_failure == AfterFailure::Finish && self.session.checks().has_held(Check::Recovery);
+        self.session.interrupt.is_requested() && !goes_on
+    }
+
     /// Returns how long a wrong state may last.
     fn wait_limit(&self, cluster: &Cluster) -> Duration {
         let has_failed = self.violation_seen().is_some() || self.session.has_problems();
@@ -146,7 +154,7 @@ impl Run<'_> {
         let deadline_ns = nanos(faults.healed + limit - self.session.origin).max(self.session.now_ns());
         let _wait = cluster.supervisor().waits().begin("an old leader to step down");
         let mut polls_left = CLEAN_POLLS_MIN;
-        while polls_left > 0 && !self.session.interrupt.is_requested() {
+        while polls_left > 0 && !self.is_abandoned() {
             self.poll_status(cluster);
             let excesses = self.monitor.leader_excesses(nodes, first_fault_ns, self.session.now_ns());
             if excesses.is_empty() {
@@ -205,7 +213,7 @@ impl Run<'_> {
         stopped.retain(|&node| {
             probed.contains(&node) || (is_builtin && writes.of(node).refusal_time(faults.healed) >= limit)
         });
-        if self.session.interrupt.is_requested() {
+        if self.is_abandoned() {
             return None;
         }
 
@@ -260,10 +268,7 @@ impl Run<'_> {
                 }
             }
             let is_over = attempts >= REFUSALS_MIN && began.elapsed() >= limit;
-            if is_over
-                || writes.stopped(nodes, first_fault).is_empty()
-                || self.session.interrupt.is_requested()
-            {
+            if is_over || writes.stopped(nodes, first_fault).is_empty() || self.is_abandoned() {
                 return;
             }
             std::thread::sleep(POLL_PAUSE);

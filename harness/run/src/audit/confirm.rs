@@ -98,9 +98,14 @@ impl Run<'_> {
         if audit.camera.has_refused.load(Ordering::Relaxed) {
             audit.note("disks of over 1 GiB were not copied");
         }
+        // If the cluster itself does not serve, its copies would only take minutes to show that again.
+        let has_served = self.session.checks().has_held(Check::FinalReads);
         let is_settled = match self.after_failure {
-            AfterFailure::Finish => self.session.has_problem(Cause::SetUp),
-            AfterFailure::Hurry | AfterFailure::Stop => self.session.has_failed(),
+            AfterFailure::Hurry => self.session.has_failed(),
+            AfterFailure::Finish => {
+                self.session.has_problem(Cause::SetUp) || (self.session.has_failed() && !has_served)
+            }
+            AfterFailure::Stop => self.session.has_failed() || self.violation_seen().is_some() || !has_served,
         };
         let result = match is_settled || self.session.interrupt.is_requested() {
             true => Ok(()),
