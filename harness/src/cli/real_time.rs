@@ -63,7 +63,8 @@ fn replay(
     net: NetChoice,
     record: &mut RealTimeReplay,
 ) -> anyhow::Result<()> {
-    let (since, store) = (Instant::now(), summary.run_dir().path().join(REAL_TIME_DIR));
+    let since = Instant::now();
+    let store = summary.run_dir().path().join(REAL_TIME_DIR);
     let (_, mut original) = load(&Store::at(&store), &summary.dir, net).map_err(|failure| failure.error)?;
     record.candidate_faults = Some(candidate_faults(&original.schedule, original.window_ms));
     // A change of members or shards cannot simply be made again.

@@ -50,12 +50,12 @@ pub(super) fn adopt_shrunk_run(copy: &Path, kept: &Path) -> io::Result<()> {
     // A `shrink` that was killed has not done this itself.
     secrets::mask_tree(&copy.join(SHRUNK_RUN)).map_err(io::Error::other)?;
     for name in SHRINK_FILES.into_iter().filter(|name| copy.join(name).exists()) {
-        let (source, target) = (copy.join(name), kept.join(name));
+        let target = kept.join(name);
         // The user may have shrunk the run by hand.
         if target.exists() {
             continue;
         }
-        fs::rename(source, &target)?;
+        fs::rename(copy.join(name), &target)?;
         manifest += &format!("{name}\n");
         for (path, _) in walk(&target) {
             manifest += &format!("{name}/{}\n", path.display());

@@ -15,7 +15,7 @@ pub(super) const LUCK_MAX: f64 = 0.05;
 /// The most runs that a group keeps, if they have different parameters.
 const KEPT_MAX: usize = 10;
 
-/// What is known after some nights.
+/// The trends of all groups after some nights.
 #[derive(Default)]
 pub(super) struct Chronicle<'a> {
     /// Oldest first, each with one record for each shard.

@@ -253,7 +253,8 @@ impl Search<'_> {
 
 impl fmt::Display for Shrunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (remaining, all) = (fault_count(&self.schedule.entries), self.faults_before);
+        let remaining = fault_count(&self.schedule.entries);
+        let all = self.faults_before;
         match remaining {
             0 => write!(f, "no fault is needed")?,
             1 => write!(f, "1 of {all} faults is needed")?,

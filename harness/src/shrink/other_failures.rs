@@ -37,7 +37,7 @@ impl OtherFailures {
         match self.copy(&replay.dir) {
             Ok(path) => say(&format!("another failure, {signature}, is kept in {}", path.display())),
             Err(error) => {
-                say(&format!("warning: another failure, {signature}, was not kept: {}", explain(&error)))
+                say(&format!("warning: another failure, {signature}, was not kept: {}", explain(&error)));
             }
         }
     }

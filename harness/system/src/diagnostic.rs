@@ -1,4 +1,4 @@
-//! What a node says about its own state at the end of a run, such as its list of members.
+//! A query of a node's state at the end of a run, such as its list of members.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

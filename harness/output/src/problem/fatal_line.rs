@@ -87,7 +87,7 @@ enum Severity {
     Trace,
 }
 
-/// What a line says, the least useful first.
+/// The content of a line, the least useful first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Content {
     /// Only that the program ends, as in `Exiting JVM with code 1`.

@@ -109,7 +109,7 @@ pub enum Event {
         at_ns: u64,
         /// When the wait for it began.
         since_ns: u64,
-        /// What it does not do.
+        /// The work that it fails to do.
         reason: String,
     },
     /// The cluster serves again.

@@ -14,7 +14,7 @@ use super::{RunDir, RunResult, RunState};
 /// The name of the shrunk run's directory within the original's.
 pub const SHRUNK_RUN: &str = "shrunk-run";
 
-/// What shrinking has left of a run's schedule.
+/// The faults of a run's schedule that remain after shrinking.
 #[derive(Debug, Clone)]
 pub struct Reduction {
     pub faults_before: usize,

@@ -29,7 +29,7 @@ pub(super) struct Subject {
     pub(super) failed: Vec<String>,
     /// Whether the run itself went well, and only the audit's restart of its disks has failed.
     pub(super) is_of_audit: bool,
-    /// What other nodes may call `node`, if it is stuck.
+    /// The names that other nodes may use for `node`, if it is stuck.
     node_terms: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What a night has to say besides its findings: the warnings of its runs, and entries of `[[known]]` that do not work.
+//! The warnings of a night: those of its runs, and entries of `[[known]]` that do not work.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -165,9 +165,11 @@ impl Runner<'_> {
             Purpose::Stored { signature, code } => {
                 match has_reproduced(job, &outcome, signature, *code) {
                     Some(failed) => {
-                        self.tonight_mut().replays.entry(signature.clone()).or_default().note(failed)
+                        self.tonight_mut().replays.entry(signature.clone()).or_default().note(failed);
                     }
-                    None => _ = self.tonight_mut().not_replayed.insert(signature.clone(), outcome.message()),
+                    None => {
+                        self.tonight_mut().not_replayed.insert(signature.clone(), outcome.message());
+                    }
                 }
                 self.finish_run(job, STORED, None, &outcome, confirmation)?;
             }
@@ -179,7 +181,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Notes what a run has to say besides its failures. One that fails the night has a report of its own.
+    /// Notes the warnings and the checks of a run. One that fails the night has a report of its own.
     fn note_warnings_and_checks(&mut self, job: &Job, outcome: &ChildRun) {
         let Some(result) = &outcome.result else { return };
         let unevaluated = outcome.unevaluated_checks();

@@ -85,7 +85,8 @@ impl Losses {
             Form::Map(entries) => entries.iter().for_each(|(_, value)| self.add_json(value)),
             Form::Tagged(_, form) => self.add_json(form),
             scalar => {
-                let (json, hash) = (JsonValue::of(scalar).to_string(), FxBuildHasher.hash_one(scalar));
+                let json = JsonValue::of(scalar).to_string();
+                let hash = FxBuildHasher.hash_one(scalar);
                 let is_integer = matches!(scalar, Form::Number(_))
                     && matches!(Form::parse(&json, Syntax::Json), Some(Form::Int(_)));
                 if is_integer || *self.scalars.entry(FxBuildHasher.hash_one(json)).or_insert(hash) != hash {

@@ -157,7 +157,7 @@ fn take_outcome(output: &mut Vec<Field>, function: Function, is_typed: bool, row
     let ok = take(output, Role::Ok);
     match function {
         Function::Cas | Function::Acquire | Function::Release | Function::Transfer if ok.is_some() => {
-            row.result = ok
+            row.result = ok;
         }
         _ if function.has_result() && found.is_some() => row.found = found.unwrap_or_default(),
         // Only a cas sets `Ok` in a struct that also says whether the key exists.

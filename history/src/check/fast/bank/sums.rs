@@ -34,7 +34,7 @@ pub(super) struct Sums<'a> {
     transfers: &'a [Transfer],
     statuses: Vec<Status>,
     chosen: Vec<usize>,
-    /// What each account lacks after the chosen transfers.
+    /// The deficit of each account after the chosen transfers.
     missing: Vec<i128>,
     steps: usize,
 }
