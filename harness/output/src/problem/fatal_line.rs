@@ -22,8 +22,8 @@ const WORK_AFTER_ERROR_MAX: usize = 3;
 const SURVIVED_LINES_MIN: usize = 4;
 
 /// Parts of words that make a line without a level an error.
-const FAILURE_STEMS: [&str; 9] =
-    ["error", "exception", "fail", "cannot", "can't", "could not", "unable", "corrupt", "invalid"];
+const FAILURE_STEMS: [&str; 10] =
+    ["error", "exception", "fail", "cannot", "can't", "could not", "unable", "corrupt", "invalid", "out of memory"];
 /// Parts of words that make any line fatal.
 const FATAL_STEMS: [&str; 2] = ["assertion", "what():"];
 /// Errors that faults cause all the time.

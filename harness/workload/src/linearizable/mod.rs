@@ -150,7 +150,7 @@ pub(super) fn check_keys<S: Specification>(
         let UntypedOperation { id, function, .. } = first[0];
         analysis.explanation.push(format!(
             "the model ignores keys, so each key has its own state, and an operation without a key, such as #{id} \
-             ({}), applies to each; `--independent no` checks all keys with one state",
+             ({}), applies to each; `ordeal check --independent no` checks all keys with one state",
             printable(function)
         ));
     }
