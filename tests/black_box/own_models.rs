@@ -323,6 +323,46 @@ fn a_built_in_model_does_not_pass_over_an_operation_without_a_key() {
 }
 
 #[test]
+fn the_key_value_model_does_not_pass_over_an_operation_without_a_key() {
+    let Some(manual) = Manual::new() else { return };
+    let write = [":f :write, :key :a", "1", "ok", "1"];
+    let read = [":f :read, :key :a", "nil", "ok", "1"];
+    for (key, outcome, code) in [("", "ok", 11), ("", "fail", 0), (", :key :b", "ok", 0)] {
+        let delete = format!(":f :delete{key}");
+        let other_read = format!(":f :read{key}");
+        let others = [[&delete, "nil", outcome, "nil"], [&other_read, "nil", outcome, "nil"]];
+        manual.write_entries("h.edn", &[write, others[0], others[1], read]);
+        for options in ["", "--model register", "-c sequential", "--key :a"] {
+            let output = manual.run(format!("check h.edn {options}").trim_end()).exits(code);
+            assert_eq!(output.stdout.contains("#1 has no key"), code == 11, "{options}: {}", output.stdout);
+        }
+    }
+    manual.write_history(
+        "pairs.edn",
+        &[["write", "[7 1]", "[7 1]"], ["write", "2", "2"], ["read", "[7 nil]", "[7 1]"]],
+    );
+    manual.run("check pairs.edn").exits(11);
+
+    // Ordeal itself writes the key `register` as no key.
+    manual.write_entries("named.edn", &[write, [":f :write, :key :register", "2", "ok", "2"], read]);
+    manual.run("convert named.edn written.edn").exits(0);
+    manual.run("check written.edn").exits(0);
+}
+
+#[test]
+fn a_model_of_rules_does_not_pass_over_an_operation_without_a_key() {
+    let Some(manual) = Manual::new() else { return };
+    for (other, code) in [(":f :read", 11), (":f :read, :key :b", 0)] {
+        let add = [":f :add, :key :a", "1", "ok", "1"];
+        manual.write_entries(
+            "h.edn",
+            &[add, [other, "nil", "ok", "[]"], [":f :read, :key :a", "nil", "ok", "[1]"]],
+        );
+        manual.run("check h.edn --model set-full").exits(code);
+    }
+}
+
+#[test]
 fn a_model_says_how_to_partition() {
     let Some(manual) = Manual::new() else { return };
     for (balance, code) in [("7", 0), ("10", 10)] {

@@ -17,6 +17,7 @@ use super::search::{Found, search};
 use super::{Analysis, Budget, CheckError, Pipeline, Violation, etcd, fast};
 use crate::display::{counted, is_or_are, moment, printable};
 use crate::formats::etcd::watch::{Delivery, is_delivery};
+use crate::formats::jepsen::keyless::Keyless;
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::objects as decode;
 use crate::formats::jepsen::operations::Op;
@@ -181,13 +182,14 @@ impl<'a> Objects<'a> {
         if !objects.values().flatten().any(|op| observed::by_op(op, model)) {
             analysis.mark_unknown(NOTHING_OBSERVED);
         }
-        // These models describe one key, and cannot say what such an operation does to the others.
+        let mut keyless = Keyless::default();
+        for op in self.ops {
+            keyless.add(op);
+        }
         if !matches!(model, ModelKind::Txn | ModelKind::Etcd | ModelKind::Watch)
-            && self.ops.iter().any(|op| op.key.is_some())
-            && let Some(op) = self.ops.iter().find(|op| op.key.is_none() && op.ok().is_some())
+            && let Some(doubt) = keyless.doubt()
         {
-            analysis
-                .mark_unknown(&format!("#{} has no key although others do, so it may affect any key", op.id));
+            analysis.mark_unknown(&doubt);
         }
         Ok(Analysis { counts, keys: objects.len(), warnings, ..analysis })
     }

@@ -98,6 +98,7 @@ fn durable_sets() {
 
 #[test]
 fn the_last_final_read_of_each_node_is_binding() {
+    expect("set-full", "add 1 #one;", &[("read -> [1] #one @a; add 2 #other", "unknown")]);
     expect(
         "set-full",
         "add 1;",
@@ -109,7 +110,6 @@ fn the_last_final_read_of_each_node_is_binding() {
             ("read -> [] @; read -> [1] @", "valid, 1 stale read"),
             ("read ... @; p1 read -> [1] @; -> []", "divergent replicas"),
             ("read -> [1]; read info @a", "unknown"),
-            ("read -> [1] @a; add 2 #other", "unknown"),
             ("read -> []", "lost element"),
             ("read -> []; read -> [1]; add 2", "unknown"),
             ("read -> [1] @a; remove 1", "unknown"),
@@ -327,9 +327,10 @@ fn locks() {
             ("acquire 100 -> 5", "duplicate token"),
             ("acquire 100 -> 4", "nonmonotonic token"),
             ("acquire 100 ...; p1 acquire 100 -> 7; -> 6", "valid"),
-            ("acquire 100 -> 5 #other", "valid"),
+            ("acquire 100 -> 5 #other", "unknown"),
         ],
     );
+    expect("fenced-lock", "acquire 100 -> 5 #one;", &[("acquire 100 -> 5 #other", "valid")]);
     expect("fenced-lock", "", &[("acquire 100 -> null; acquire 100 info", "unknown")]);
 }
 

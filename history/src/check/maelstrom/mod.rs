@@ -39,6 +39,7 @@ use self::unanswered::Unanswered;
 use super::report::{Counts, Verdict};
 use super::{Analysis, Budget, CheckError, Consistency, Interim, Pipeline};
 use crate::display::{Excerpts, Status, counted, is_or_are, moment};
+use crate::formats::jepsen::keyless::Keyless;
 use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::{Form, FormatError, Input, Remarks};
@@ -126,8 +127,10 @@ fn apply_rules(
     let mut counts = Counts::default();
     let (mut nodes, mut keys) = (FxHashSet::default(), BTreeSet::new());
     let mut unanswered = Unanswered::default();
+    let mut keyless = Keyless::default();
     // A put returns its revision. Only for transactions does the reader not take that for the value written.
     let remarks = input.scan(pipeline.model == ModelKind::Watch, |op, line| {
+        keyless.add(op);
         if !pipeline.keys.is_empty() {
             let Some(key) = op.key.as_ref().map(Form::to_value) else { return Ok(()) };
             let is_selected = pipeline.selects(&key);
@@ -157,7 +160,13 @@ fn apply_rules(
             conclusion.warnings.push(sentence());
         }
     }
-    let analysis = findings.into_analysis(conclusion, pipeline.strictness == Strictness::Strict);
+    let mut analysis = findings.into_analysis(conclusion, pipeline.strictness == Strictness::Strict);
+    // Maelstrom's workloads do not divide a history by key.
+    if !pipeline.model.is_maelstrom()
+        && let Some(doubt) = keyless.doubt()
+    {
+        analysis.mark_unknown(&doubt);
+    }
     Ok((Analysis { counts, ..analysis }, remarks, keys))
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
+use super::keyless::Keyless;
 use super::layout::Values;
 use super::line::{CREATED_FIELD, FOUND_FIELD, Function, Line, REPLACED_FIELD, SEEN_FIELD};
 use super::operations::{Matcher, Op, Step};
@@ -77,6 +78,7 @@ impl KeyValue {
             has_vector_writes: false,
             sole_key: SOLE_KEY.into(),
             keys: HashMap::new(),
+            keyless: Keyless::default(),
         };
         KeyValue {
             matcher,
@@ -125,6 +127,14 @@ impl KeyValue {
             batch.0.push((record, amendment, self.place));
         }
         Ok(true)
+    }
+
+    /// Describes an operation that was put on [`SOLE_KEY`] by a guess. In a file that Ordeal wrote, that is its key.
+    fn guessed_key(&self) -> Option<String> {
+        if self.matcher.rules.layout.exact {
+            return None;
+        }
+        Some(format!("{}, but it is taken for one on the key `{SOLE_KEY}`", self.decoder.keyless.doubt()?))
     }
 
     fn must_wait(&self) -> bool {
@@ -201,7 +211,9 @@ impl Source for KeyValue {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.matcher.warnings()
+        let mut warnings = self.matcher.warnings();
+        warnings.extend(self.guessed_key());
+        warnings
     }
 
     fn caveats(&self) -> Caveats {
@@ -209,6 +221,7 @@ impl Source for KeyValue {
         caveats.omitted.extend(
             self.decoder.is_versioned.then(|| "the versions of [version value] are left out".to_owned()),
         );
+        caveats.omitted.extend(self.guessed_key());
         caveats
     }
 }
@@ -222,6 +235,7 @@ struct Decoder {
     has_vector_writes: bool,
     sole_key: Arc<str>,
     keys: HashMap<Form, Arc<str>>,
+    keyless: Keyless,
 }
 
 impl Decoder {
@@ -235,6 +249,8 @@ impl Decoder {
             }
             Step::Invoke(op) => {
                 let (key, call) = self.call(op)?;
+                // It may never complete.
+                self.keyless.add_with(op.id, has_key(op), Status::Unknown);
                 let (client, time_ns) = (ClientId(op.client), op.invoked_ns.unwrap_or_default());
                 (Record::Event(Event::Invoke { op: OpId(op.id), client, key, call, time_ns }), None)
             }
@@ -248,6 +264,9 @@ impl Decoder {
                 let amended = is_amended.then(|| self.call(op)).transpose()?;
                 let node = op.node().map(Arc::from);
                 let (outcome, time_ns) = (self.outcome(op, line)?, op.returned_ns.unwrap_or_default());
+                // A cas that failed may still have observed its key.
+                let status = if matches!(outcome, Outcome::Ok(..)) { Status::Ok } else { op.status };
+                self.keyless.add_with(op.id, has_key(op), status);
                 let event = Event::Return { op: OpId(op.id), time_ns, outcome, node };
                 (Record::Event(event), amended.map(|(key, call)| Box::new((OpId(op.id), key, call))))
             }
@@ -381,6 +400,11 @@ impl Decoder {
 }
 
 const TXN_MODELS: &str = "`--model list-append`, `--model rw-register` or `--model txn`";
+
+/// A transaction names its key in its micro-operation.
+fn has_key(op: &Op) -> bool {
+    op.key.is_some() || op.function == Function::Txn
+}
 
 /// A transaction of one micro-operation is an operation on that key.
 fn sole_micro_op(op: &Op) -> Result<MicroOp<'_>, String> {

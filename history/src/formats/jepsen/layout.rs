@@ -14,7 +14,7 @@ pub(crate) struct Layout {
     /// An operation was invoked with a value that cannot be `[key value]`.
     unkeyed: bool,
     /// Ordeal wrote the file.
-    exact: bool,
+    pub(super) exact: bool,
     /// A read was invoked with `[nil nil]` as its value.
     versioned: bool,
     /// An operation had, or did not have, the shape of Porcupine's key-value logs.

@@ -7,6 +7,7 @@ pub(crate) mod dialect;
 pub(crate) mod export;
 mod export_txn;
 pub(crate) mod key_value;
+pub(crate) mod keyless;
 pub(crate) mod layout;
 pub(crate) mod line;
 pub(crate) mod losses;
