@@ -148,6 +148,22 @@ fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
 
 #[test]
 #[ignore = "long"]
+fn an_integer_beyond_64_bits_ends_a_run_and_is_never_rounded() {
+    let client = "import json, sys\nfor line in sys.stdin:\n  \
+        print(json.dumps({'id': json.loads(line)['id'], 'type': 'ok', 'value': 2**65 + 1}), flush=True)\n";
+    let generator = "import json, sys\nfor line in sys.stdin:\n  \
+        if 'next' in line: print(json.dumps({'f': 'take', 'key': 2**65 + 1}), flush=True)\n";
+    for (file, script) in [("ticket_client.py", client), ("generator.py", generator)] {
+        let fixture = Fixture::new();
+        fixture.write(file, script);
+        let output = fixture.run("run --system system.toml --faults none --nodes 1 --time 1s").exits(13);
+        let printed = output.stdout + &output.stderr;
+        assert!(printed.contains("cannot record 36893488147419103233"), "{file}: {printed}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
 fn the_commands_reach_the_workload_of_a_rust_test() {
     let (store, executable) = (tempfile::tempdir().unwrap(), std::env::current_exe().unwrap());
     let in_store = |line: &str| {

@@ -18,7 +18,7 @@ use ordeal_lab::clocks::Speed;
 use ordeal_system::external::child::{LineProcess, REPLY_TIMEOUT, copy};
 use ordeal_system::external::output::Output;
 use ordeal_system::external::{WorkloadPrograms, child, excerpt};
-use ordeal_system::op::{Completion, Op, Value, json};
+use ordeal_system::op::{Completion, Op, Value, check_integers, json};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -105,7 +105,10 @@ impl ProcessGenerator {
         }
         let description = match self.process.request_reply(request, Instant::now() + REPLY_TIMEOUT) {
             Ok(line) => match serde_json::from_str(&line) {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => match check_integers(&line) {
+                    Ok(()) => return Ok(reply),
+                    Err(problem) => format!("printed {}: {problem}", excerpt(&line)),
+                },
                 Err(error) => format!("printed {}: {}", excerpt(&line), printable(&error.to_string())),
             },
             Err(error) => match error.kind() {

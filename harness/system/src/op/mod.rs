@@ -20,7 +20,7 @@ pub use serde_json::{Value, json};
 
 pub use self::emulation::{Emulation, Keys};
 pub use self::reject::{reject, unsupported};
-pub use self::shape::{DEPTH_MAX, Shape, is_storable};
+pub use self::shape::{DEPTH_MAX, Shape, check_integers, is_storable};
 
 /// A request to the system under test.
 #[derive(Debug, Clone)]

@@ -1,9 +1,15 @@
 //! The types of results. A result of another type is a bug in the client, and no observation of the system.
 
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 /// The deepest nesting of a value in a history.
 pub const DEPTH_MAX: usize = 32;
+
+/// The digits of the shortest integer that needs more than 64 bits, which is negative.
+const LONG_INTEGER_DIGITS_MIN: usize = 19;
 
 /// The type of a result. Go encodes an empty list or map as null, so null passes for both.
 #[derive(Debug, Clone, Copy)]
@@ -69,6 +75,38 @@ impl Shape {
 /// Whether a value is shallow enough for the readers of a history.
 pub fn is_storable(value: &Value) -> bool {
     depth(value) <= DEPTH_MAX
+}
+
+/// Checks that a [`Value`] holds each integer of this JSON exactly. The error says what to send instead.
+pub fn check_integers(json: &str) -> Result<(), String> {
+    // Most texts need not be parsed again.
+    if json
+        .as_bytes()
+        .split(|byte| !byte.is_ascii_digit())
+        .all(|digits| digits.len() < LONG_INTEGER_DIGITS_MIN)
+    {
+        return Ok(());
+    }
+    match long_integer(json.trim()) {
+        Some(integer) => {
+            Err(format!("a run cannot record {integer}, which exceeds 64 bits; send it as a string"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns an integer of valid JSON that needs more than 64 bits. Only its text tells it from a float.
+fn long_integer(json: &str) -> Option<&str> {
+    if json.starts_with('[') {
+        let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+        return items.into_iter().find_map(|item| long_integer(item.get()));
+    }
+    if json.starts_with('{') {
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
+        return fields.into_values().find_map(|field| long_integer(field.get()));
+    }
+    let is_integer = json.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
+    (is_integer && json.parse::<i64>().is_err() && json.parse::<u64>().is_err()).then_some(json)
 }
 
 fn depth(value: &Value) -> usize {

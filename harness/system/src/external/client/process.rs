@@ -3,6 +3,7 @@
 //! If the process exits or hangs, its operation is unknown and the next operation starts a new process. A
 //! malformed reply is a bug in the client and ends the run, because its other replies cannot be trusted.
 
+use std::collections::HashMap;
 use std::io;
 use std::process::Command;
 use std::sync::{Arc, OnceLock};
@@ -12,13 +13,14 @@ use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_base::text::{printable, quote_tail};
 use ordeal_history::{Answer, Call};
 use ordeal_lab::clocks::Speed;
+use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
 use super::{NodeClient, reject, unsupported};
 use crate::external::child::LineProcess;
 use crate::external::excerpt;
 use crate::external::output::Output;
-use crate::op::{Completion, Keys, Op};
+use crate::op::{Completion, Keys, Op, check_integers};
 
 /// Added to the deadline of a process's first operation, for its runtime to start.
 const START_GRACE: Duration = Duration::from_secs(10);
@@ -169,7 +171,16 @@ pub(super) fn decode(line: &str, id: u64, op: &Op) -> anyhow::Result<Completion>
         other => other.to_string(),
     };
     match reply["type"].as_str() {
-        Some("ok") => op.accept(result).map_err(anyhow::Error::msg),
+        Some("ok") => {
+            let completion = op.accept(result).map_err(anyhow::Error::msg)?;
+            if matches!(&completion, Completion::Ok(result) if !result.is_null()) {
+                let fields: HashMap<String, &RawValue> = serde_json::from_str(line)?;
+                if let Some(value) = fields.get("value") {
+                    check_integers(value.get()).map_err(anyhow::Error::msg)?;
+                }
+            }
+            Ok(completion)
+        }
         Some("fail") => Ok(Completion::Failed(reason())),
         Some("unknown" | "info") => Ok(Completion::Unknown(reason())),
         _ => bail!("`type` must be \"ok\", \"fail\" or \"unknown\""),

@@ -275,6 +275,27 @@ fn a_malformed_reply_is_an_error_and_never_an_observation() {
 }
 
 #[test]
+fn an_integer_that_would_be_rounded_is_an_error_of_the_run() {
+    for (value, is_exact) in [
+        ("18446744073709551615", true),
+        ("-9223372036854775808", true),
+        (r#"["18446744073709551617",0.18446744073709551617,1e30,-0]"#, true),
+        ("18446744073709551616", false),
+        ("-9223372036854775809", false),
+        (r#"{"ids":[1,36893488147419103233]}"#, false),
+    ] {
+        let reply = format!(r#"{{"id":1,"type":"ok","trace":36893488147419103233,"value":{value}}}"#);
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("read line; echo '{reply}'")]);
+        let shared = Arc::<Shared>::default();
+        let mut client = ProcessClient::new(command, Arc::clone(&shared), Vec::new());
+        let result = client.invoke(&of_workload("own", Op::new("next", ())), soon());
+        assert_eq!(result.is_ok(), is_exact, "{value}: {result:?}");
+        assert_eq!(shared.error.get().is_some_and(|error| error.contains("64 bits")), !is_exact, "{value}");
+    }
+}
+
+#[test]
 fn transactions_use_lists_of_integers() {
     let (mut client, _) =
         shell(r#"read line; echo '{"id":1,"type":"ok","value":[["append","{t}x",3],["r","{t}x",[1,3]]]}'"#);
