@@ -53,6 +53,15 @@ def encode(message: object) -> bytes:
 
 def encode_in_order(value: object) -> str:
     """Returns compact JSON, in which each dict keeps its order."""
+    # For anything but a string, the encoder takes longer to start than a model takes for a typical step.
+    if type(value) is str:
+        return _ORDERED_ENCODER.encode(value)
+    if type(value) is int:
+        return str(value)
+    if type(value) is bool:
+        return "true" if value else "false"
+    if value is None:
+        return "null"
     return _encode(_ORDERED_ENCODER, value)
 
 

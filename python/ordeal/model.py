@@ -147,7 +147,7 @@ class _Class(_Answerer):
         # A plain method of this name is an operation.
         is_static = isinstance(inspect.getattr_static(cls, "partition", None), (staticmethod, classmethod))
         partition = getattr(cls, "partition", None) if is_static else None
-        self.check_attributes()
+        self.encode_attributes()
         sees = [extra.seen for name, extra in _EXTRAS.items() if name in names]
         super().__init__(deepcopy(vars(self.instance)), sees, partition)
 
@@ -167,14 +167,21 @@ class _Class(_Answerer):
             self.methods[f] = _Method(find_method(self.instance, f, None, [] if request["value"] is None else ["value"]))
         self.instance.__dict__ = request["state"]
         result = self.methods[f].call(request)
-        self.check_attributes()
-        state = self.instance.__dict__
-        return encode_in_order({"state": state} if result is ANY else {"state": state, "result": result})
+        state = self.encode_attributes()
+        if result is ANY:
+            return f'{{"state":{state}}}'
+        return f'{{"state":{state},"result":{encode_in_order(result)}}}'
 
-    def check_attributes(self) -> None:
+    def encode_attributes(self) -> str:
+        """Encodes each attribute once, both to check it and to send it."""
+        fields = []
         for name, value in self.instance.__dict__.items():
-            if type(value) not in _SCALARS:
-                _encode_state(value, f"{type(self.instance).__name__}.{name}")
+            if type(value) in _SCALARS:
+                text = encode_in_order(value)
+            else:
+                text = _encode_state(value, f"{type(self.instance).__name__}.{name}")
+            fields.append(f"{encode_in_order(name)}:{text}")
+        return "{" + ",".join(fields) + "}"
 
 
 def _class_attributes(cls: type) -> dict[str, object]:
