@@ -9,6 +9,7 @@
 //! * A blind operation is not tried directly after an unobserved quiet one: leaving that one out, or
 //!   absorbable, is at least as good.
 //! * An operation is linearized only when it returns or is needed by one that does.
+//! * With slow steps, an optional operation is placed only where the next one needs it (see `needed`).
 //! * Dominated configurations are dropped (see `configs`).
 
 use super::configs::Shape;
@@ -53,6 +54,9 @@ impl<M: Model> Search<'_, M> {
         }
         for operation in self.pending(node) {
             choices.push((self.plan.rank_of[operation as usize], operation, None));
+        }
+        if M::has_slow_steps() && self.plan.optional_at(node.level) > 0 {
+            self.drop_unneeded(node, &mut choices)?;
         }
         choices.sort_unstable_by(|one, other| other.cmp(one));
         for (_, operation, optional) in choices.drain(..) {

@@ -15,6 +15,7 @@ mod expand;
 pub(crate) mod groups;
 mod lazy;
 mod minimize;
+mod needed;
 mod pair;
 mod parts;
 mod plan;

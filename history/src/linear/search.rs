@@ -17,6 +17,7 @@ use super::classes::{Class, Classes, Member};
 use super::configs::{Configs, NULL, Shape};
 use super::expand::{Choice, Draft, Node};
 use super::lazy::Attempts;
+use super::needed::Needs;
 use super::pair::{SOLO_STEPS, decide_as_pair};
 use super::parts::decide_groups;
 use super::plan::{Plan, Window};
@@ -92,6 +93,7 @@ pub(super) struct Search<'a, M: Model> {
     stack: Vec<(u32, u32)>,
     /// Takes the place of the stack for a model with slow steps.
     pub(super) attempts: Attempts,
+    pub(super) needs: Needs,
     /// All unexpanded configurations are in levels `lowest..=highest`.
     lowest: usize,
     highest: usize,
@@ -201,6 +203,7 @@ impl<'a, M: Model> Search<'a, M> {
             spare: Vec::new(),
             stack: Vec::new(),
             attempts: Attempts::default(),
+            needs: Needs::default(),
             lowest: 0,
             highest: 0,
             turn,
@@ -404,7 +407,7 @@ impl<'a, M: Model> Search<'a, M> {
     /// Returns the memory that the search holds. Its tables grow by doubling, so they count twice.
     pub(super) fn bytes(&self) -> usize {
         let queued = self.attempts.bytes() + 8 * self.stack.len();
-        self.states.bytes + 2 * (self.level_bytes + 8 * self.trails.len() + queued)
+        self.states.bytes + 2 * (self.level_bytes + 8 * self.trails.len() + queued + self.needs.bytes())
     }
 
     fn stuck(&self) -> Stuck {

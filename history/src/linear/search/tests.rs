@@ -148,6 +148,125 @@ fn a_lazy_dive_loses_no_linearization_alone_or_in_turns() {
     assert!(valid * 4 > rounds && valid * 4 < rounds * 3, "{valid} of {rounds} are valid");
 }
 
+/// A number below 5 with slow steps. A product with 0 overwrites it, and sums may cancel or be needed together.
+/// `HAS_HINTS` says whether the search is told which operations are pure and blind.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Residue<const HAS_HINTS: bool>(u8);
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum ResidueOp {
+    Read,
+    Add(u8),
+    Multiply(u8),
+    /// Subtracts 1, and is impossible at 0.
+    Take,
+}
+
+impl<const HAS_HINTS: bool> Model for Residue<HAS_HINTS> {
+    type Op = ResidueOp;
+    type Ret = u8;
+
+    fn step(&self, op: &ResidueOp, ret: Option<&u8>) -> Option<Self> {
+        match op {
+            ResidueOp::Read => ret.is_none_or(|read| *read == self.0).then_some(Residue(self.0)),
+            ResidueOp::Add(term) => Some(Residue((self.0 + term) % 5)),
+            ResidueOp::Multiply(factor) => Some(Residue(self.0 * factor % 5)),
+            ResidueOp::Take => self.0.checked_sub(1).map(Residue),
+        }
+    }
+
+    fn is_pure(op: &ResidueOp, _: Option<&u8>) -> bool {
+        HAS_HINTS && *op == ResidueOp::Read
+    }
+
+    fn is_blind(op: &ResidueOp) -> bool {
+        HAS_HINTS && *op == ResidueOp::Multiply(0)
+    }
+
+    fn has_slow_steps() -> bool {
+        true
+    }
+}
+
+/// Generates a history in which half of the updates never return, and reads return anything.
+fn residue_history(rng: &mut Pcg64) -> Vec<Entry<ResidueOp, u8>> {
+    let mut trace = Vec::new();
+    for _ in 0..rng.random_range(4..9) {
+        let op = match rng.random_range(0..8) {
+            0..3 => ResidueOp::Read,
+            3..5 => ResidueOp::Add(rng.random_range(1..3)),
+            5..7 => ResidueOp::Multiply(2 * rng.random_range(0..2)),
+            _ => ResidueOp::Take,
+        };
+        let is_read = op == ResidueOp::Read;
+        let called = rng.random_range(0..20) + if is_read { 8 } else { 0 };
+        let mut returned = None;
+        if is_read || rng.random_bool(0.5) {
+            returned = Some((called + rng.random_range(0..8), rng.random_range(0..5)));
+        }
+        trace.push(Entry { op, called, returned });
+    }
+    trace
+}
+
+/// Searches a trace with each rotation that expands whole configurations. Returns whether it is linearizable.
+fn assert_agrees<M: Model>(initial: &M, trace: &Trace<M>, limits: &Limits<'_>) -> bool {
+    let expected = all_orders(initial, trace);
+    let (classes, members) = Classes::of(initial, trace);
+    let plan = Plan::new(&classes.all, &members);
+    for strategies in [&[Strategy::Wide][..], &[Strategy::Sweep], &Strategy::ALL] {
+        let mut states = States::new(initial, trace);
+        let mut search = Search::new(&plan, &mut states, limits, Turn::of(strategies, 1));
+        match search.resume(u64::MAX).expect("the search terminates") {
+            Decision::Order(order) => assert_eq!(replay(initial, trace, &order), Ok(()), "{trace:#?}"),
+            Decision::NoOrder(_) => assert!(!expected, "{strategies:?} missed an order: {trace:#?}"),
+            Decision::GaveUp(limit, _) => panic!("{limit:?} at {trace:#?}"),
+        }
+    }
+    expected
+}
+
+#[test]
+fn dropping_unneeded_timeouts_loses_no_linearization() {
+    let mut rng = Pcg64::seed_from_u64(20);
+    let stop = AtomicBool::new(false);
+    let deadline = Instant::now() + Duration::from_secs(24 * 3600);
+    let limits = Limits { steps: u64::MAX, deadline, memory_bytes: 1 << 30, stop: &stop };
+    let rounds = HISTORIES / 4;
+    let mut valid = 0;
+    for _ in 0..rounds {
+        assert_agrees(&Slow(Register(0)), &history(&mut rng), &limits);
+        let trace = residue_history(&mut rng);
+        assert_agrees(&Residue::<true>(0), &trace, &limits);
+        valid += u64::from(assert_agrees(&Residue::<false>(0), &trace, &limits));
+    }
+    assert!(valid * 8 > rounds && valid * 8 < rounds * 7, "{valid} of {rounds} are valid");
+}
+
+/// More writes time out than one word of a bitset holds. Only a read of their value makes the search place one.
+#[test]
+fn an_old_timeout_is_placed_only_where_it_is_needed() {
+    let stop = AtomicBool::new(false);
+    let deadline = Instant::now() + Duration::from_secs(24 * 3600);
+    let limits = Limits { steps: u64::MAX, deadline, memory_bytes: 1 << 30, stop: &stop };
+    let initial = Slow(Register(0));
+    for (reads, is_valid) in [([3, 69, 40], true), ([3, 69, 3], false), ([69, 3, 69], false)] {
+        let lost = |value| Entry { op: RegisterOp::Write(value), called: 0, returned: None };
+        let mut trace = Vec::from_iter((1..=70).map(lost));
+        for (time, value) in (1..).zip(reads) {
+            let returned = Some((2 * time + 1, RegisterRet::Value(value)));
+            trace.push(Entry { op: RegisterOp::Read, called: 2 * time, returned });
+        }
+        let (classes, members) = Classes::of(&initial, &trace);
+        let plan = Plan::new(&classes.all, &members);
+        let mut states = States::new(&initial, &trace);
+        let mut search = Search::new(&plan, &mut states, &limits, Turn::of(&[Strategy::Wide], 1));
+        let decision = search.resume(u64::MAX).expect("the search terminates");
+        assert_eq!(matches!(decision, Decision::Order(_)), is_valid, "{reads:?}");
+        assert!(search.trails.len() <= 2 * reads.len(), "{} operations were placed", search.trails.len());
+    }
+}
+
 #[test]
 fn switching_strategies_loses_no_linearization() {
     let rounds = std::env::var("ORDEAL_HISTORIES").ok().and_then(|count| count.parse().ok());
