@@ -342,6 +342,7 @@ fn the_key_value_model_does_not_pass_over_an_operation_without_a_key() {
         &[["write", "[7 1]", "[7 1]"], ["write", "2", "2"], ["read", "[7 nil]", "[7 1]"]],
     );
     manual.run("check pairs.edn").exits(11);
+    manual.run("convert pairs.edn pairs.jsonl").exits(3).stderr_has("has no key");
 
     // Ordeal itself writes the key `register` as no key.
     manual.write_entries("named.edn", &[write, [":f :write, :key :register", "2", "ok", "2"], read]);

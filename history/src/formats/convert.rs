@@ -42,6 +42,7 @@ pub fn convert(
 ) -> Result<Converted, FormatError> {
     let mut converted =
         write_records(std::iter::from_fn(|| reader.next_record().transpose()), extra_faults, writer)?;
+    reader.refuse_guessed_keys()?;
     converted.warnings.splice(..0, reader.warnings());
     let is_dropped = reader.caveats().final_times != final_reads::noted(&reader.header());
     converted.warnings.extend(is_dropped.then(|| final_reads::DROPPED.to_owned()));
@@ -149,6 +150,7 @@ impl Conversion<'_> {
         let records = std::iter::from_fn(|| reader.next_record().transpose());
         let records = records.filter_map(|record| record.map(&mut select).transpose());
         let mut converted = write_records(records, self.faults.to_vec(), writer)?;
+        reader.refuse_guessed_keys()?;
         converted.warnings.splice(..0, reader.warnings());
         converted
             .warnings

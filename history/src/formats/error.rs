@@ -46,6 +46,14 @@ impl fmt::Display for Place {
 /// A file that is unreadable or not a valid history.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
+    /// Only some operations have a key, so a conversion would change the history.
+    #[error("{path}: {detail}\nhint: give each operation its key")]
+    MixedKeys {
+        /// The file.
+        path: PathBuf,
+        /// The operation without one.
+        detail: String,
+    },
     /// The file cannot be opened or read.
     #[error("{path}: {source}\nhint: {hint}")]
     Io {
@@ -108,6 +116,7 @@ impl FormatError {
             | FormatError::Unrecognised { path, .. }
             | FormatError::Damaged { path, .. }
             | FormatError::Impossible { path, .. }
+            | FormatError::MixedKeys { path, .. }
             | FormatError::Unwritable { path, .. }
             | FormatError::Own(
                 ReadError::Io { path, .. }

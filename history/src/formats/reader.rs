@@ -112,6 +112,14 @@ impl Reader {
         Ok(Reader { operations_hint: bytes / operation_bytes_min, notes: input.notes(), ..reader })
     }
 
+    /// Fails if an operation that was read got its key by a guess.
+    pub(super) fn refuse_guessed_keys(&self) -> Result<(), FormatError> {
+        match self.caveats().guessed_key {
+            Some(detail) => Err(FormatError::MixedKeys { path: self.path.clone(), detail }),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn caveats(&self) -> Caveats {
         let mut caveats = self.source.caveats();
         caveats.omitted.extend(self.source.header().notes.remove(OMITTED_NOTE));
