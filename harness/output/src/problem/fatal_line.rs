@@ -22,8 +22,18 @@ const WORK_AFTER_ERROR_MAX: usize = 3;
 const SURVIVED_LINES_MIN: usize = 4;
 
 /// Parts of words that make a line without a level an error.
-const FAILURE_STEMS: [&str; 10] =
-    ["error", "exception", "fail", "cannot", "can't", "could not", "unable", "corrupt", "invalid", "out of memory"];
+const FAILURE_STEMS: [&str; 10] = [
+    "error",
+    "exception",
+    "fail",
+    "cannot",
+    "can't",
+    "could not",
+    "unable",
+    "corrupt",
+    "invalid",
+    "out of memory",
+];
 /// Parts of words that make any line fatal.
 const FATAL_STEMS: [&str; 2] = ["assertion", "what():"];
 /// Errors that faults cause all the time.
@@ -92,7 +102,7 @@ enum Severity {
 enum Content {
     /// Only that the program ends, as in `Exiting JVM with code 1`.
     Farewell,
-    /// An error of the network, or one that the program has survived before.
+    /// Ordinary work, an error of the network, or an error that the program has survived before.
     Noise,
     /// Only which step has failed, as in `plugin initialization aborted`.
     Step,
@@ -178,8 +188,9 @@ fn severity(line: &str) -> Severity {
 
 fn content(line: &str, severity: Severity, has_survived: bool) -> Content {
     let text = mask::template(message(line)).to_lowercase();
-    if severity == Severity::Ordinary && (has_any(&text, &EXIT_STEMS) || has_any(&text, &SHUTDOWN_STEMS)) {
-        return Content::Farewell;
+    if severity == Severity::Ordinary {
+        let is_shutdown = has_any(&text, &EXIT_STEMS) || has_any(&text, &SHUTDOWN_STEMS);
+        return if is_shutdown { Content::Farewell } else { Content::Noise };
     }
     if has_any(&text, &NETWORK_ERRORS) || (has_survived && severity != Severity::Trace) {
         return Content::Noise;
