@@ -77,7 +77,7 @@ fn a_node_that_keeps_exiting_on_a_crash_state_is_quoted() {
     example.write("plan", "set nodes 1\nset time 1s\nset faults kill,power\nset audit true\nset audit-time 30s\n0 episode crash-leader seed 1 for 1\n");
     let summary = example.json("run --system system.toml --schedule plan", 12);
     let signature = summary["problems"][0]["signature"].as_str().unwrap();
-    assert!(signature.contains("of all nodes: "), "a night tells the causes apart: {signature}");
+    assert_eq!(signature, "cluster failure: a node exited: the pid file is empty");
     let findings = summary["findings"].to_string();
     assert!(
         findings.contains("cannot restart after") && findings.contains("pid file is empty"),

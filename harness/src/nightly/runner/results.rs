@@ -79,8 +79,8 @@ impl Runner<'_> {
 
     pub(super) fn finish(&mut self, job: &Job, status: ExitStatus) -> anyhow::Result<()> {
         if let Purpose::Shrink { signature, example, until_ms } = &job.task.purpose {
-            self.keep_shrunk_run(job, signature, example)?;
             self.finish_shrink(job, signature, *until_ms);
+            self.keep_shrunk_run(job, signature, example)?;
             return self
                 .record_inner_replays(job, ChildRun::failures_in(&job.process.dir.join(OTHER_FAILURES_DIR)));
         }
