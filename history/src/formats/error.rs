@@ -47,12 +47,12 @@ impl fmt::Display for Place {
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     /// Only some operations have a key, so a conversion would change the history.
-    #[error("{path}: {detail}\nhint: give each operation its key")]
+    #[error(
+        "{path}: an operation has no key although others do, so it may affect any key\nhint: give each operation its key"
+    )]
     MixedKeys {
         /// The file.
         path: PathBuf,
-        /// The operation without one.
-        detail: String,
     },
     /// The file cannot be opened or read.
     #[error("{path}: {source}\nhint: {hint}")]

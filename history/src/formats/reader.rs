@@ -114,10 +114,10 @@ impl Reader {
 
     /// Fails if an operation that was read got its key by a guess.
     pub(super) fn refuse_guessed_keys(&self) -> Result<(), FormatError> {
-        match self.caveats().guessed_key {
-            Some(detail) => Err(FormatError::MixedKeys { path: self.path.clone(), detail }),
-            None => Ok(()),
+        if self.caveats().has_guessed_keys {
+            return Err(FormatError::MixedKeys { path: self.path.clone() });
         }
+        Ok(())
     }
 
     pub(crate) fn caveats(&self) -> Caveats {

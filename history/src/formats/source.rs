@@ -72,8 +72,8 @@ impl Record {
 pub struct Caveats {
     /// Parts of the file that were left out although they could change the verdict.
     pub(crate) omitted: Vec<String>,
-    /// The operation whose key was guessed, if any. A copy would state that key as a fact.
-    pub(crate) guessed_key: Option<String>,
+    /// Whether the key of an operation was guessed. A copy would state that key as a fact.
+    pub(crate) has_guessed_keys: bool,
     /// Pairs of an adjusted time and the time in the file, by ascending adjusted time.
     pub(crate) written_times: Vec<(u64, u64)>,
     /// Whether each key starts with a write of its initial value that is not in the file.

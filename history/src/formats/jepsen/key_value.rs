@@ -222,7 +222,7 @@ impl Source for KeyValue {
             self.decoder.is_versioned.then(|| "the versions of [version value] are left out".to_owned()),
         );
         caveats.omitted.extend(self.guessed_key());
-        caveats.guessed_key = self.guessed_key();
+        caveats.has_guessed_keys = self.guessed_key().is_some();
         caveats
     }
 }
