@@ -168,9 +168,10 @@ fn a_torn_history_of_any_workload_still_has_a_report() {
 fn nodes_that_were_never_asked_for_a_final_read_are_not_called_silent() {
     let example = Example::new();
     example.write("calm", &until_completed(200));
+    // A run is extended by its rate so far, and five nodes on a busy machine may answer nothing in their first second.
     for workload in ["lock", "watch"] {
         let summary =
-            example.json(&format!("run --nodes 5 --workload {workload} --schedule calm --time 1s"), 0);
+            example.json(&format!("run --nodes 5 --workload {workload} --schedule calm --time 6s"), 0);
         assert_eq!(summary["warnings"], serde_json::json!([]), "{workload}");
     }
 }
