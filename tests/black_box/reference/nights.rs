@@ -68,13 +68,20 @@ fn try_seed(seed: u64) -> Result<(), String> {
         second.report["exit"]
     );
     println!("{summary}");
-    let has_findings = |night: &Night| night.failing_groups().any(|group| group["inconclusive"] == false);
+    let has_findings = |night: &Night| night.failing_groups().any(tells_of_a_defect);
     let is_other_new = is_exposed(&second, other) && !is_exposed(&first, other);
     if (is_exposed(&first, accepted) && !has_findings(&first)) || (is_other_new && !has_findings(&second)) {
         dir.disable_cleanup(true);
         return Err(format!("{summary}; kept in {}", dir.path().display()));
     }
     Ok(())
+}
+
+/// Two kinds of harm can only make a night unknown: an assertion that is torn or too long, and a hang at its very end.
+fn tells_of_a_defect(group: &Value) -> bool {
+    let signature = group["signature"].as_str().unwrap();
+    let reasons = ["unreadable assertions", "had not recovered when the night ended"];
+    group["inconclusive"] == false || reasons.iter().any(|reason| signature.contains(reason))
 }
 
 /// Returns the promise itself, or one for all those that the history shows.
