@@ -1,4 +1,4 @@
-//! Times each model of docs/models.md on a simulated history, next to `md5sum` of the same file.
+//! Times each model of docs/checking.md on a simulated history, next to `md5sum` of the same file.
 //!
 //! `cargo bench -p ordeal-history --bench rules -- [OPERATIONS]`
 

@@ -64,6 +64,12 @@ fn check_accepts_minimal_histories() {
 fn check_accepts_a_torn_tail_and_rejects_other_damage() {
     let good = format!("{HEADER}{WRITE_A}{}", read_at_3000("\"a\""));
     checks(&format!("{good}{TORN}"), 0);
+    // A torn return may have been a violation, and so may the records that zeros stand for.
+    let call = "{\"invoke\":{\"op\":2,\"client\":1,\"key\":\"x\",\"time_ns\":9000,\"call\":\"read\"}}\n";
+    let torn_return = format!("{call}{{\"return\":{{\"op\":2,");
+    checks(&format!("{good}{torn_return}"), 11);
+    checks(&format!("{good}{TORN}\0\0"), 11);
+    checks(&format!("{HEADER}{WRITE_A}{}{torn_return}", read_at_3000("null")), 10);
     // Without the reply to its only read, the history observes nothing.
     checks(&good[..good.len() - 20], 11);
     checks(&good.replacen("\"op\":0", "\"op\"0", 1), 3);

@@ -1,7 +1,30 @@
 //! Ordeal's own format: a header and then one JSON event per line. docs/formats.md specifies it.
 //!
-//! A killed recorder leaves a readable prefix: a torn last line is a warning. Any other damage is an error
-//! that names the file, line and column.
+//! A killed recorder leaves a readable prefix: a torn last line is a warning. Unless that line is a call, it may
+//! have held a violation, so the prefix earns no pass. Any other damage is an error that names the file, line and column.
+//!
+//! The manual has the required fields. These are the rest:
+//!
+//! * The header may have `notes`, a map of strings. The note `final-reads` lists the times at which the final
+//!   reads were invoked. Version 1 is version 2 without transactions.
+//! * `op` has 64 bits and `client` 32. Times decide the order, and equal times of different clients are
+//!   concurrent. An operation without a return has an unknown outcome. Unknown fields are errors.
+//! * A return may name the `node` that replied. With `ok`, it may have versions of the form `"epoch.index"`:
+//!   `made` and `replaced` for a write, and `seen` for a read.
+//! * A line may end with `crc`, the CRC-32 of the bytes before `,"crc"`, as eight lowercase hexadecimal
+//!   digits.
+//! * A cas that expects `null` expects an absent key. `{"cas_failed":null}` does not know the value found.
+//!
+//! A transaction is `{"txn":{"compares":[…],"then":[…],"else":[…]}}`. It returns
+//! `{"txn":{"succeeded":true,"told":[…]}}`, with one result for each operation of the branch taken. Its `key`
+//! is a tag that prefixes all its keys, so under `{b3}`, `a0` means `{b3}a0`. Each tag is checked as one
+//! object, whose keys may be used only in transactions.
+//!
+//! * A comparison is `{"key":"a0","test":{"is":"50"}}`. The other tests are `is_not`, with `null` for absent,
+//!   and `has_version`.
+//! * An operation is `{"get":"a0"}`, `{"put":["a0","45"]}`, `{"append":["a0","x"]}` or `{"delete":"a0"}`.
+//! * A result is `{"value":["50","1.42"]}` or `{"value":null}` for a get, and `{"made":"1.43"}` otherwise. A
+//!   version may be `null`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,7 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{ParseError, Place};
 use super::record::Record;
-use super::source::{Halt, Source};
+use super::source::{Caveats, Halt, Source};
 use crate::display::printable;
 use crate::history::{History, HistoryBuilder, HistoryError};
 use crate::operation::{Answer, Call, ClientId, Event, OpId, Outcome, Version, Versions};
@@ -195,6 +218,7 @@ pub(super) struct Events<R> {
     line: Vec<u8>,
     number: usize,
     warnings: Vec<String>,
+    omitted: Vec<String>,
 }
 
 impl<R: Read> Events<R> {
@@ -207,7 +231,18 @@ impl<R: Read> Events<R> {
             return Err(ParseError::Own(ReadError::Empty { path: path.to_owned() }));
         }
         let header = header_of(path, &line).map_err(ParseError::Own)?;
-        Ok(Events { inner, header, line, number, warnings: Vec::new() })
+        Ok(Events { inner, header, line, number, warnings: Vec::new(), omitted: Vec::new() })
+    }
+
+    fn note_torn_line(&mut self) {
+        let (number, bytes) = (self.number, self.line.len());
+        self.warnings.push(format!(
+            "line {number}: the last record is torn ({bytes} bytes without a line end) and is ignored"
+        ));
+        // A call without a return observes nothing. Zeros may stand for any number of records.
+        if !self.line.starts_with(b"{\"invoke\"") || self.line.ends_with(b"\0") {
+            self.omitted.push(format!("the last record is torn and is left out (line {number})"));
+        }
     }
 }
 
@@ -216,11 +251,7 @@ impl<R: Read> Source for Events<R> {
         while read_line(&mut self.inner, &mut self.line, &mut self.number, LINE_BYTES_MAX)? {
             match parse_line(&self.line) {
                 Parsed::Blank => {}
-                Parsed::Torn => self.warnings.push(format!(
-                    "line {}: the last record is torn ({} bytes without a line end) and is ignored",
-                    self.number,
-                    self.line.len()
-                )),
+                Parsed::Torn => self.note_torn_line(),
                 Parsed::Event(event) => return Ok(Some(Record::Event(event))),
                 Parsed::Damaged { column, detail, hint } => {
                     return Err(ParseError::at(Place::Text { line: self.number, column }, detail, hint));
@@ -240,6 +271,10 @@ impl<R: Read> Source for Events<R> {
 
     fn warnings(&self) -> Vec<String> {
         self.warnings.clone()
+    }
+
+    fn caveats(&self) -> Caveats {
+        Caveats { omitted: self.omitted.clone(), ..Caveats::of(&self.header) }
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) trait Source {
 
     /// Returns the differences between the records and the file. Complete only at the end.
     fn caveats(&self) -> Caveats {
-        Caveats { final_times: super::final_reads::noted(&self.header()), ..Caveats::default() }
+        Caveats::of(&self.header())
     }
 }
 
@@ -85,6 +85,11 @@ pub struct Caveats {
 }
 
 impl Caveats {
+    /// Returns those that a header states.
+    pub(super) fn of(header: &Header) -> Caveats {
+        Caveats { final_times: super::final_reads::noted(header), ..Caveats::default() }
+    }
+
     /// Returns the timestamp in the file for a time that may have been adjusted to follow the order of the
     /// lines.
     #[must_use]

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use crate::operation::Call;
 
-/// The kind of system that a history is checked against. docs/checking.md and docs/models.md list the
+/// The kind of system that a history is checked against. docs/checking.md lists the
 /// operations of each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

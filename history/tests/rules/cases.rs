@@ -91,9 +91,17 @@ fn durable_sets() {
             ("list 1 -> [1,1] @a", "duplicate element"),
             ("read -> [7,7] @a", "lost element"),
             ("remove 1; add 1; read -> [1] @a", "valid"),
+            ("remove 1; add 1; read -> [] @a", "lost element"),
+            ("remove 1; add 1; read -> [1] @a; read -> [] @b", "lost element"),
+            ("remove 2; add 2; read -> [1] @a", "lost element"),
+            ("remove 1; add 1; remove 1; read -> [] @a", "valid"),
+            ("remove 1; add 1; remove 1; read -> [1] @a", "resurrected element"),
+            ("p1 remove 1 info; add 1; read -> [] @a", "unknown"),
+            ("remove 1; add 1 info; read -> [1]; read -> [] @a", "unknown"),
             ("add {'a':1,'b':2}; read -> [1,{'b':2,'a':1}] @a", "valid"),
         ],
     );
+    expect("set-full linearizable", "add 1; remove 1; add 1;", &[("read -> []; read -> [1] @a", "unknown")]);
 }
 
 #[test]
@@ -508,6 +516,19 @@ fn banks() {
             ("read -> [4,6]; read -> [5,5]", "valid"),
             ("read -> [4,6]; read -> [5,6]", "wrong total"),
             ("read -> [4,6]", "unknown"),
+        ],
+    );
+    let transfer = "transfer {'from':0,'to':1,'amount':2}";
+    expect(
+        "bank-total",
+        "",
+        &[
+            (&format!("read -> [5,5]; {transfer}; read -> [3,7] @a"), "valid"),
+            (&format!("read -> [5,5]; {transfer}; read -> [5,5] @a"), "lost transfer"),
+            (&format!("read -> [5,5]; {transfer}; read -> [5,5]"), "valid"),
+            (&format!("read -> [5,5]; read -> [7,3]; {transfer}; read -> [5,5] @a"), "unknown"),
+            (&format!("p1 read ...; {transfer}; p1 -> [3,7]; read -> [3,7] @a"), "unknown"),
+            ("open [5,5]; transfer 2; read -> [5,5] @a", "unknown"),
         ],
     );
     let cases = [("read -> [4,6]", "valid"), ("read -> [4,7]", "wrong total"), ("read -> {}", "wrong total")];

@@ -1,4 +1,4 @@
-//! The models of docs/models.md: one small history for each rule, and random histories of correct systems.
+//! The models of docs/checking.md: one small history for each rule, and random histories of correct systems.
 
 mod agreement;
 mod cases;

@@ -1,4 +1,4 @@
-//! Compares the rules for queues with a brute force that follows their definition in docs/models.md. It tries every
+//! Compares the rules for queues with a brute force that follows their definition in history/README.md. It tries every
 //! order of the operations, and every copy of a message for each delivery.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,13 @@
 //! Consistency models and the anomalies that they prohibit, under Elle's names.
+//!
+//! Elle prohibits nothing under the session guarantees, `PRAM`, `causal` and `sequential`, and no fractured
+//! read under `read-atomic` or `monotonic-atomic-view`. Ordeal checks all of these. As in Elle, a model that
+//! allows `internal` lets a transaction miss its own writes. `garbage-read` and `lost-write` violate every
+//! model.
+//!
+//! The checks of some models are incomplete. If they find nothing in a history that violates a stronger
+//! level, the verdict can be unknown. That level is serializable for update-serializable,
+//! strong-session-snapshot-isolation for the session guarantees, and snapshot-isolation for the others.
 
 use std::fmt;
 use std::str::FromStr;

@@ -3,8 +3,9 @@
 //! The total and the accounts come from the `open` operation, or else from the model. Failing both, the first
 //! read gives the total.
 //!
-//! A lost transfer keeps the total. So if the history opens its bank and has final reads, each of their balances must
-//! also follow from the acknowledged transfers, and from any of those whose outcome is unknown.
+//! A lost transfer keeps the total. So if the history has final reads, each of their balances must also follow from the
+//! acknowledged transfers, and from any of those whose outcome is unknown. The first balances are those of the `open`,
+//! or else of the reads before the first transfer. Without them the verdict is at best unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,9 @@ use crate::display::Status;
 use crate::formats::Form;
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
+
+const NO_BALANCES: &str = "a lost transfer would go unnoticed: that check needs an open or a read before the first \
+                           transfer, and the accounts and the amount of each transfer";
 
 pub(super) struct Banks {
     total: Option<i64>,
@@ -31,10 +35,11 @@ pub(super) struct Banks {
 pub(super) struct Bank {
     /// The accounts and the total of its opens.
     opening: Option<(BTreeSet<String>, i128)>,
-    /// The balances that its first open gave the accounts.
+    /// The balances before the first transfer.
     opened: BTreeMap<String, i64>,
     /// The transfers that did not fail.
     transfers: Vec<Transfer>,
+    has_acknowledged_transfer: bool,
     /// Whether the balances cannot be computed, because a transfer does not say what it moves or two opens differ.
     is_opaque: bool,
     /// The names of the accounts that occur in transfers.
@@ -165,7 +170,10 @@ impl Rules for Banks {
         }
     }
 
-    fn finish(&mut self, bank: Bank, finals: Finals, findings: &mut Findings) -> Coverage {
+    fn finish(&mut self, mut bank: Bank, finals: Finals, findings: &mut Findings) -> Coverage {
+        if bank.opening.is_none() {
+            bank.opened = bank.balances_before_transfers().unwrap_or_default();
+        }
         self.check_empty_reads(&bank, finals, findings);
         match &bank.opening {
             Some((accounts, _)) => {
@@ -193,8 +201,16 @@ impl Rules for Banks {
                 });
             }
         }
+        let coverage = Coverage::of(observed);
+        // The last read of a history may just be stale.
+        if finals.marking == Marking::LastRead {
+            return coverage;
+        }
+        if bank.opened.is_empty() || bank.is_opaque {
+            return coverage.unknown_if(bank.has_acknowledged_transfer, NO_BALANCES);
+        }
         let is_unread = bank.check_transfers(finals, findings);
-        Coverage::of(observed).requiring_final_read(is_unread, Consistency::Durable)
+        coverage.requiring_final_read(is_unread, Consistency::Durable)
     }
 
     fn summary(&self, banks: usize, reads: usize) -> String {
@@ -229,6 +245,7 @@ impl Bank {
         if op.status == Status::Failed {
             return;
         }
+        self.has_acknowledged_transfer |= at.has_succeeded();
         let [from, to, amount] = ["from", "to", "amount"].map(|field| op.argument.get(field));
         match amount.integer() {
             Some(amount) if !from.is_nil() && !to.is_nil() => {
@@ -245,12 +262,20 @@ impl Bank {
         }
     }
 
+    /// Returns the balances of the reads that ended before any transfer began, if they agree.
+    fn balances_before_transfers(&self) -> Option<BTreeMap<String, i64>> {
+        let first = self.transfers.iter().map(|transfer| &transfer.at).min_by_key(|at| at.invoked_ns)?;
+        let early = self.reads.iter().filter(|(read, it)| it.accounts > 0 && read.precedes(first));
+        let mut all = early.map(|(_, balances)| {
+            let each = balances.each.iter();
+            BTreeMap::from_iter(each.map(|&(id, balance)| (self.accounts[id].name.clone(), balance)))
+        });
+        let balances = all.next()?;
+        all.all(|other| other == balances).then_some(balances)
+    }
+
     /// Compares the final reads with the transfers. Returns whether there are acknowledged ones, but no final read.
     fn check_transfers(&self, finals: Finals, findings: &mut Findings) -> bool {
-        // The last read of a history may just be stale.
-        if self.opened.is_empty() || self.is_opaque || finals.marking == Marking::LastRead {
-            return false;
-        }
         let binding = finals.binding(self.reads.iter().map(|(read, balances)| (read, balances)));
         for (read, balances) in &binding {
             for &(id, balance) in &balances.each {
@@ -269,7 +294,7 @@ impl Bank {
                 break;
             }
         }
-        binding.is_empty() && self.transfers.iter().any(|transfer| transfer.at.has_succeeded())
+        binding.is_empty() && self.has_acknowledged_transfer
     }
 
     /// Returns the lowest and the highest balance that a read may find in an account which was opened.

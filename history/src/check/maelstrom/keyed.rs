@@ -65,8 +65,12 @@ impl Coverage {
     /// Reports unknown if an acknowledged write came too late for every final read.
     pub(super) fn requiring_later_read(self, is_missing: bool, promise: Consistency) -> Coverage {
         let reason = "no final read looked for some acknowledged writes, so their loss would go unnoticed";
-        let reason = (is_missing && promise < Consistency::Linearizable).then_some(reason);
-        Coverage { unknown_reason: self.unknown_reason.or(reason), ..self }
+        self.unknown_if(is_missing && promise < Consistency::Linearizable, reason)
+    }
+
+    /// Reports unknown for this reason, unless there is an earlier one.
+    pub(super) fn unknown_if(self, applies: bool, reason: &'static str) -> Coverage {
+        Coverage { unknown_reason: self.unknown_reason.or(applies.then_some(reason)), ..self }
     }
 }
 

@@ -1,5 +1,5 @@
 //! The checkers that apply rules and need no search: those of Maelstrom's workloads, and those of the sets, logs,
-//! queues, counters, locks, watches and banks of docs/models.md. Each reads its history once, in the order of
+//! queues, counters, locks, watches and banks of docs/checking.md. Each reads its history once, in the order of
 //! completion.
 //!
 //! An operation with an unknown outcome may take effect at any time after its invocation, or never. A failed one

@@ -7,6 +7,9 @@
 //! Under `acknowledged`, only a final read makes an element known whose add was not acknowledged. Under `regular`,
 //! every read is also held to the acknowledgements before it, but not to other reads.
 //!
+//! An element that may be added after a remove is *reused*. A final read is held to the write that came after all
+//! opposite ones. If there is none, or if the promise binds other reads too, the verdict is at best unknown.
+//!
 //! For adds and atomic reads, the linearizable rules are complete. Reads that form a chain sort all operations
 //! into levels, and an order exists unless an operation ends before one of a lower level begins.
 
@@ -20,6 +23,8 @@ use crate::check::{Analysis, Consistency};
 use crate::display::Status;
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
+
+const REUSED: &str = "an element that may be added after its remove is not checked in full; use unique elements, or the model `set`";
 
 /// The outcomes of the elements of a set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,8 +46,6 @@ pub(super) struct Sets {
     /// Whether Maelstrom's rules apply, under which only a loss is a violation.
     is_maelstrom: bool,
     statistics: Option<SetStatistics>,
-    /// The number of elements that were removed and also added more than once.
-    reused: usize,
 }
 
 #[derive(Default)]
@@ -77,6 +80,13 @@ struct Element {
     /// The first and the last completed read that had it.
     first_read: Option<usize>,
     last_read: Option<usize>,
+}
+
+/// An add or a remove that did not fail.
+#[derive(Clone, Copy)]
+struct Write<'a> {
+    at: &'a Witness,
+    is_add: bool,
 }
 
 /// Whose knowledge a read must respect.
@@ -120,7 +130,7 @@ struct Members {
 impl Sets {
     pub(super) fn new(promise: Option<Consistency>) -> Sets {
         let promise = promise.unwrap_or(Consistency::Durable);
-        Sets { promise, is_maelstrom: false, statistics: None, reused: 0 }
+        Sets { promise, is_maelstrom: false, statistics: None }
     }
 
     pub(super) fn grow_only() -> Sets {
@@ -204,6 +214,43 @@ impl Sets {
             }
         }
         is_lost
+    }
+
+    /// Checks the binding reads for the reused elements, and returns whether that decides all of them.
+    fn check_reused(
+        &self,
+        set: &Set,
+        binding: &[(&Witness, &[Id])],
+        noun: &str,
+        is_lost: &mut [bool],
+        findings: &mut Findings,
+    ) -> bool {
+        let reused = set.writes_of_reused();
+        let mut is_decided = reused.is_empty() || self.promise <= Consistency::Durable;
+        let mut members = Members::new(set.elements.len());
+        for (read, ids) in binding {
+            members.select(ids);
+            for (id, element) in set.elements.iter() {
+                let Some(writes) = reused.get(&id.index()) else { continue };
+                let Some(Write { at, is_add }) = Write::standing(writes, read) else {
+                    is_decided = false;
+                    continue;
+                };
+                let name = || set.elements.name(id);
+                // `check_end` has reported the other cases.
+                if is_add && !members.contains(id) && !is_lost[id.index()] {
+                    is_lost[id.index()] = true;
+                    findings.violation("lost element", &[at, read], || {
+                        format!("{}, added by {at}, was acknowledged, but the {noun} {read} lacks it", name())
+                    });
+                } else if !is_add && members.contains(id) && element.is_added_twice {
+                    findings.violation("resurrected element", &[read, at], || {
+                        format!("the {noun} {read} has {}, although {at} had removed it", name())
+                    });
+                }
+            }
+        }
+        is_decided
     }
 
     fn check_order(&self, set: &Set, findings: &mut Findings) {
@@ -309,7 +356,8 @@ impl Rules for Sets {
         }
         let binding = finals.binding(set.reads());
         Sets::check_origins(&set, findings);
-        let is_lost = self.check_end(&set, &binding, finals.noun(), findings);
+        let mut is_lost = self.check_end(&set, &binding, finals.noun(), findings);
+        let is_decided = self.check_reused(&set, &binding, finals.noun(), &mut is_lost, findings);
         self.check_order(&set, findings);
         // Without final reads, an element that is only late would look stable or lost.
         if !binding.is_empty() {
@@ -325,12 +373,12 @@ impl Rules for Sets {
             is_written = true;
             let is_read_later = last_read.is_some_and(|read| set.at(confirmed).precedes(read));
             observed += usize::from(is_read_later || element.first_read.is_some());
-            self.reused += usize::from(element.is_added_twice && element.remove.is_some());
         }
         let is_unchecked = !self.is_maelstrom && set.has_unchecked_write(&binding);
         Coverage::of(observed)
             .requiring_final_read(is_written && binding.is_empty(), self.promise)
             .requiring_later_read(is_unchecked, self.promise)
+            .unknown_if(!is_decided, REUSED)
     }
 
     fn summary(&self, sets: usize, observed: usize) -> String {
@@ -348,12 +396,6 @@ impl Rules for Sets {
     fn annotate(&mut self, analysis: &mut Analysis) {
         analysis.set = self.statistics.take();
         analysis.set.iter_mut().for_each(|statistics| statistics.stable_latencies_ms.sort_unstable());
-        if self.reused > 0 {
-            analysis.warnings.push(format!(
-                "elements that are added more than once are checked only up to their first remove ({} in all)",
-                self.reused
-            ));
-        }
     }
 }
 
@@ -400,6 +442,22 @@ impl Set {
             Action::Remove(id, Status::Ok) => members.contains(id),
             _ => false,
         })
+    }
+
+    /// Returns the writes of each reused element, by its index.
+    fn writes_of_reused(&self) -> FxHashMap<usize, Vec<Write<'_>>> {
+        let mut writes: FxHashMap<usize, Vec<Write<'_>>> = FxHashMap::default();
+        for Entry { at, action } in &self.entries {
+            let (Action::Add(id, status) | Action::Remove(id, status)) = action else { continue };
+            let element = &self.elements[*id];
+            let Some((add, remove)) = element.add.zip(element.remove) else { continue };
+            if *status != Status::Failed && (element.is_added_twice || self.at(remove).precedes(self.at(add)))
+            {
+                let is_add = matches!(action, Action::Add(..));
+                writes.entry(id.index()).or_default().push(Write { at, is_add });
+            }
+        }
+        writes
     }
 
     /// Returns whichever was invoked first: `other`, or the operation `at` that is being added.
@@ -611,6 +669,17 @@ impl Set {
             }
         }
         statistics.stable_latencies_ms.extend(not_missed.iter().map(|_| 0));
+    }
+}
+
+impl<'a> Write<'a> {
+    /// Returns the write of an element that a read must show: it ended before the read, and began after all opposite
+    /// writes that the read may have seen.
+    fn standing(writes: &[Write<'a>], read: &Witness) -> Option<Write<'a>> {
+        let ended = writes.iter().filter(|write| write.at.precedes(read));
+        let last = *ended.max_by_key(|write| write.at.invoked_ns)?;
+        let mut opposite = writes.iter().filter(|write| write.is_add != last.is_add);
+        opposite.all(|write| write.at.precedes(last.at) || read.precedes(write.at)).then_some(last)
     }
 }
 

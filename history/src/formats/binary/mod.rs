@@ -28,7 +28,7 @@ use crate::formats::binary::pack::Unpacker;
 use crate::formats::error::{ParseError, Place};
 use crate::formats::jsonl::Header;
 use crate::formats::record::Record;
-use crate::formats::source::Source;
+use crate::formats::source::{Caveats, Source};
 
 /// The magic bytes. They are not valid text, and any conversion of line endings corrupts them.
 pub const MAGIC: [u8; 8] = *b"\x89OHB\r\n\x1a\n";
@@ -243,6 +243,14 @@ impl<R: Read> Source for Binary<R> {
 
     fn warnings(&self) -> Vec<String> {
         self.warnings.clone()
+    }
+
+    fn caveats(&self) -> Caveats {
+        let mut caveats = Caveats::of(&self.header);
+        if self.is_torn {
+            caveats.omitted.push("the last records are torn and are left out".to_owned());
+        }
+        caveats
     }
 }
 

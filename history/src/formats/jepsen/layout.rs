@@ -1,6 +1,14 @@
 //! Infers how a history uses `:value`. Jepsen prints a `jepsen.independent` tuple like any other pair, so a
 //! single line cannot show whether `[4 9]` is key 4 with value 9 or the value `[4 9]`. The whole history
 //! usually can.
+//!
+//! The decision is made once for the whole file:
+//!
+//! * If every invocation, and every result of a read other than `nil`, can be `[key value]`, pairs are keys
+//!   and values.
+//! * If some cannot, such as a read that is invoked with `nil`, pairs are values.
+//! * If some invocations cannot, but a read, dequeue or acquire is invoked with `[key nil]`, pairs are keys
+//!   and values. The other operations go to one more key.
 
 use super::Lines;
 use super::line::{EXACT_FIELD, Function, Kind, Line, is_nemesis};

@@ -2,6 +2,30 @@
 //!
 //! Each syntax yields [`Line`]s. One matcher ([`operations`]) pairs them into untyped operations for every
 //! model, and [`key_value`], [`objects`] and [`txn`] give those their types. [`export`] goes the other way.
+//!
+//! Real histories vary, so the parser accepts more than docs/formats.md describes:
+//!
+//! * Syntax. Besides EDN, it reads the rest of Clojure's output: `#object[…]`, `#error {…}`, records,
+//!   `#:ns{…}`, `#"regex"`, `#'var`, `#<…>` and hexadecimal numbers. In text and logs, an error may span
+//!   lines. A torn last line of JSON is left out, and the verdict is then invalid or unknown.
+//! * Names. In EDN and JSON, the process may be called `client`, and the time `timestamp`.
+//! * Values. A list equals a vector, the order within a set or map is irrelevant, and `0x10` equals `16N`.
+//!   `1` and `"1"` differ, and `1` and `1.0` differ in EDN only. A write or a completed read without `:value`
+//!   is an error.
+//! * Completions. The value of an `:ok` replaces that of its write, cas, add or enqueue, unless it is `nil`
+//!   or an acknowledgement such as `true` or `:ok`. An acquire, release or transfer with `false` did not
+//!   happen.
+//! * Failures. A `:fail` observed nothing. The exception is the early logs that Porcupine ships (`INFO
+//!   jepsen.util - …`), where a cas that failed without an error found another value.
+//! * Other shapes. A cas may be written `[key old new]` or `[key [old new]]`. An echo may return the whole
+//!   reply, as in Maelstrom.
+//! * Missing fields. Transactions need no `:f`. They need no invocation either, but then have no real-time
+//!   order. `:process` may be missing if operations with the same `:f` do not overlap.
+//! * Named processes. A process with a name instead of a number is a client, and is numbered from 1000000000.
+//!   Its `:info` lines without an invocation are faults, and so are the nemesis's own functions.
+//! * Times. Lines without a time are placed 1 ms apart. If the lines give the order and timestamps contradict
+//!   it, `check` and `show` quote them as written. The key-value report and `convert` move them into line
+//!   order.
 
 pub(crate) mod dialect;
 pub(crate) mod export;
