@@ -203,6 +203,7 @@ impl Options {
         // Gaining capabilities cleared the parent-death signal.
         die_with(parent, own_parent)?;
         let mut command = this_program();
+        crate::machine::hide_host_library(&mut command)?;
         command.arg("lab-exec");
         if self.no_pids {
             command.arg("--die-with-parent").arg(std::process::id().to_string());

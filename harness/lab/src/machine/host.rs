@@ -36,7 +36,8 @@ pub(crate) fn enter(machine: &Machine) -> anyhow::Result<()> {
     for mount in &machine.mounts {
         let (tree, target) = (Tree::take(mount)?, resolve_within(Path::new("/"), &mount.target)?);
         if let Some(parent) = target.ancestors().find(|dir| dir.exists()).filter(|dir| *dir != target) {
-            make_writable(parent, &machine.disk).with_context(|| format!("create {}", target.display()))?;
+            replace_dir(parent, &machine.disk, None)
+                .with_context(|| format!("create {}", target.display()))?;
         }
         tree.attach()?;
     }
@@ -50,12 +51,14 @@ fn cover(target: &str, file: &Path, text: &str) -> anyhow::Result<()> {
         .with_context(|| format!("replace {target}"))
 }
 
-/// Replaces a directory by one in memory that has the same entries. `spare` is a directory that may be hidden meanwhile.
-fn make_writable(dir: &Path, spare: &Path) -> anyhow::Result<()> {
+/// Replaces a directory by one in memory that has the same entries, except `left_out`. To replace the root, it hides
+/// the directory `spare` meanwhile.
+pub(super) fn replace_dir(dir: &Path, spare: &Path, left_out: Option<&Path>) -> anyhow::Result<()> {
     let (mut trees, mut links) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         match fs::read_link(&path) {
+            _ if left_out == Some(path.as_path()) => {}
             Ok(target) => links.push((target, path)),
             // An entry may vanish, or be closed to this user.
             Err(_) => trees.extend(Tree::of(&path, &path).ok()),

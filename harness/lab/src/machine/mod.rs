@@ -21,13 +21,14 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::confinement::{Confinement, Outside, unconfined};
+pub use self::confinement::{Confinement, Outside, is_runtime_cache, unconfined};
 pub use self::container::is_running;
 pub use self::host::publish_names;
 pub(crate) use self::mounts::protect_kernel_settings;
 pub use self::mounts::resolve_within;
 pub use self::root::Root;
-pub use self::sdk::{OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE};
+pub(crate) use self::sdk::hide_host_library;
+pub use self::sdk::{OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE, SDK_LIBRARY};
 pub use self::stdin::Stdin;
 
 /// The surroundings of one process.

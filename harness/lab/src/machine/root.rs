@@ -14,6 +14,8 @@ use crate::is_inside;
 /// The names in the directory of a root: the overlay, and a mount point for each container's private files.
 pub(super) const MERGED: &str = "root";
 pub(super) const STAGE: &str = "stage";
+/// The directory that receives the overlay's changes.
+const UPPER: &str = "upper";
 
 /// A mounted root. Dropping it discards the changes.
 #[derive(Debug)]
@@ -29,14 +31,20 @@ impl Root {
         fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
         mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::empty(), None::<&str>).context("mount a tmpfs")?;
         let root = Root { dir: dir.to_owned(), image: image.to_owned() };
-        ["upper", "work", MERGED, STAGE].iter().try_for_each(|name| fs::create_dir(dir.join(name)))?;
+        [UPPER, "work", MERGED, STAGE].iter().try_for_each(|name| fs::create_dir(dir.join(name)))?;
         // A path could contain the separators of the options.
         let (lower, own) = (File::open(image)?, File::open(dir)?);
         let [lower, own] = [&lower, &own].map(|it| format!("/proc/thread-self/fd/{}", it.as_raw_fd()));
-        let options = format!("lowerdir={lower},upperdir={own}/upper,workdir={own}/work,userxattr");
+        let options = format!("lowerdir={lower},upperdir={own}/{UPPER},workdir={own}/work,userxattr");
         mount(Some("overlay"), &dir.join(MERGED), Some("overlay"), MsFlags::empty(), Some(&*options))
             .context("mount the image as an overlay\nhint: images need Linux 5.11 or later")?;
         Ok(root)
+    }
+
+    /// Returns the directory with the changed files of the root in `dir`, and the one in which programs see them.
+    #[must_use]
+    pub fn changed_and_seen(dir: &Path) -> (PathBuf, PathBuf) {
+        (dir.join(UPPER), dir.join(MERGED))
     }
 
     pub fn is_of(&self, image: &Path) -> bool {

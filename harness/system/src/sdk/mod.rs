@@ -25,7 +25,7 @@ use anyhow::Context;
 use ordeal_base::text::printable;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
-use ordeal_lab::machine::{Mount, OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE};
+use ordeal_lab::machine::{Mount, OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE, SDK_LIBRARY};
 use serde::{Deserialize, Serialize};
 
 use self::append_only::AppendOnly;
@@ -270,7 +270,13 @@ impl Collector {
         state.append_only = None;
         state.opens = None;
         let _ = fs::remove_dir_all(&self.root);
-        let (incomplete, first_incomplete) = state.losses.summary();
+        let (mut incomplete, mut first_incomplete) = state.losses.summary();
+        // Nothing tells a program without an SDK from one that has reported to the library.
+        if state.next_id > 0 && Path::new(SDK_LIBRARY).exists() {
+            incomplete = state.next_id;
+            first_incomplete =
+                Some(format!("an SDK would report to {SDK_LIBRARY}, which could not be hidden"));
+        }
         let all = state.by_id.values().cloned().collect();
         Assertions { all, incomplete, first_incomplete, ..state.counts.clone() }
     }

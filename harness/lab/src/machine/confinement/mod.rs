@@ -135,9 +135,7 @@ impl Confinement {
     }
 
     fn is_exempt(&self, path: &Path) -> bool {
-        let is_cache = |name: &str| CACHE_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-        self.own.iter().any(|mount| path.starts_with(&mount.target))
-            || path.iter().any(|name| is_cache(&name.to_string_lossy()))
+        self.own.iter().any(|mount| path.starts_with(&mount.target)) || is_runtime_cache(path)
     }
 }
 
@@ -174,4 +172,10 @@ impl Outside {
             all.entry(path).or_insert(kind);
         }
     }
+}
+
+/// Returns whether a path lies in a directory that a language's runtime keeps for itself.
+#[must_use]
+pub fn is_runtime_cache(path: &Path) -> bool {
+    path.iter().any(|name| CACHE_PREFIXES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)))
 }
