@@ -203,6 +203,35 @@ fn the_image_of_a_crash_test_lacks_its_secrets_and_is_rechecked_with_them() {
 }
 
 #[test]
+fn a_credential_that_only_a_log_names_leaves_the_binary_files_of_an_export() {
+    let Some(project) = Project::without_images(&[Need::KernelNetwork, Need::SimulatedDisks]) else { return };
+    project.shell("printf '\\377Bi4-planted-binary' >given.bin");
+    let test = r#"ordeal crash-test --seed 1 --fail-fast \
+        --setup 'printf "\0Lo4-plan%s-logged" ted >data; cksum <data >sum' \
+        --run 'for name in data "$ORDEAL_HERE/given.bin"; do echo password "= $(tail -c +2 "$name")"; done >&2
+               cp data old; rm data; cp old data' \
+        --check '[ "$(cksum <data)" = "$(cat sum)" ]' >/dev/null"#;
+    run(&project, "owner", test).exits(10);
+    run(&project, "owner", "ordeal export latest -o bug").exits(0).stderr_has("files/given.bin was left out");
+    assert_no_secret_in(&project, "bug");
+    run(&project, "owner", "bug/reproduce").exits(10);
+}
+
+#[test]
+fn a_killed_test_is_not_exported_with_its_secrets() {
+    let Some(project) = Project::without_images(&[Need::KernelNetwork, Need::SimulatedDisks]) else { return };
+    // Checks hang once there is a finding, which keeps the test from its end.
+    let test = r#"ordeal crash-test --seed 1 --store s --time 10h --recovery-timeout 10h --setup 'echo 0 >f' \
+        --run 'for n in $(seq 50); do rm f; echo $n >f; mkdir $n; done' \
+        --check 'test -e "$ORDEAL_HERE"/s/crash-tests/latest/failure-1/state.json && sleep 600; test -s f' &
+        until test -e s/crash-tests/latest/failure-1/state.json; do kill -0 $! || exit 1; sleep 0.05; done
+        kill -9 $!"#;
+    run(&project, "owner", test).exits(0);
+    let export = run(&project, "owner", "ordeal export s/crash-tests/latest/failure-1 -o bug");
+    export.exits(3).reports_error("may hold secrets");
+}
+
+#[test]
 fn a_password_that_is_an_everyday_word_damages_no_result() {
     let Some(project) = leaky_system() else { return };
     for word in ["findings", "leaky"] {

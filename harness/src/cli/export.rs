@@ -64,6 +64,7 @@ pub(super) fn execute(args: &ExportArgs) -> CommandResult {
 
 fn export_run(run: &RunDir, args: &ExportArgs) -> CommandResult {
     let result = failed(run).map_err(input_error)?;
+    secrets::require_masked(run.path()).map_err(input_error)?;
     let required_ops =
         result.summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
     let export = RunExport::of(run, result).map_err(input_error)?;

@@ -12,7 +12,7 @@ use regex_lite::Regex;
 
 use super::bundle::{REPRODUCE, write_script};
 use super::check::{SetUp, Trial};
-use super::crash::{COMMAND, Finding, STATE, TestResult, read, recording_log};
+use super::crash::{COMMAND, Finding, STATE, TestResult, logged_in, read, recording_log};
 use super::files::{file_name, normalize};
 use super::redact::{Redactor, is_system_path};
 use super::{Written, copy_lines, left_out, markdown};
@@ -55,6 +55,9 @@ pub(super) fn write(
             copy_tree(&path.canonicalize().with_context(|| path.display().to_string())?, &copy)?;
         }
     }
+    let images = IMAGE_PARTS.iter().flat_map(|name| secrets::files_in(&dir.join(name)));
+    let binaries = secrets::files_in(&out.join(FILES)).filter(|path| left_out::is_binary(path));
+    logged_in(dir, "check.log").mark_those_in(images.chain(binaries))?;
     let withheld = remove_secrets(out, &files, &mut notes)?;
     commands.save(out)?;
     notes.extend(left_out::of_settings(out, &[COMMANDS]));

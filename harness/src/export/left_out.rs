@@ -49,6 +49,10 @@ pub(super) fn is_withheld(path: &Path, contents: &[u8]) -> bool {
         || (str::from_utf8(contents).is_err() && secrets::mask_bytes(contents) != contents)
 }
 
+pub(super) fn is_binary(path: &Path) -> bool {
+    std::fs::read(path).is_ok_and(|contents| str::from_utf8(&contents).is_err())
+}
+
 fn missing(out: &Path, names: &[&str]) -> BTreeSet<String> {
     let paths = names.iter().flat_map(|name| secrets::files_in(&out.join(name)));
     paths.flat_map(|path| secrets::names_in_file(&path)).collect()

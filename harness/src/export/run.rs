@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use ordeal_output::problem::ProblemKind;
+use ordeal_output::secrets;
 use ordeal_plan::Schedule;
 use ordeal_report::diagnosis::data_rows;
 use ordeal_report::page::html_filtered;
@@ -58,6 +59,11 @@ impl<'a> RunExport<'a> {
     /// Fills an empty directory. `command` runs the schedule.
     pub(crate) fn write(self, out: &Path, command: &str, included: &[PathBuf]) -> anyhow::Result<Written> {
         let mut bundle = Bundle::of(self.run.path(), self.schedule.clone(), included)?;
+        let mut logged = secrets::Logged::default();
+        for line in self.run.named_log_lines(Vec::new(), &self.run.names()) {
+            logged.add_line(&line.text);
+        }
+        logged.mark_those_in(bundle.binary_files())?;
         let dirs = [
             self.run.path(),
             &self.run.recorded_path(),

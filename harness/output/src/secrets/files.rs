@@ -23,31 +23,40 @@ const TEXT_BYTES_MAX: u64 = 256 << 20;
 const OFFSETS_ENDING: &str = "times";
 /// Begins the checksum at the end of a history's line. A line without one is valid too.
 const CHECKSUM: &str = ",\"crc\":";
+/// Lies in the directory of a test until [`mask_tree`] has been through it.
+const UNMASKED: (&str, &str) =
+    ("UNMASKED", "This test is running or was killed, so its files may hold secrets. Do not share them.\n");
 
 /// Writes a file of a result. Every such file passes through here, or through [`mask_bytes`] if it is appended to.
 pub fn write(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> io::Result<()> {
     fs::write(path, mask_bytes(contents.as_ref()))
 }
 
+/// Notes that other programs will write below `dir`. The note outlasts a SIGKILL.
+pub fn note_unmasked(dir: &Path) -> io::Result<()> {
+    fs::write(dir.join(UNMASKED.0), UNMASKED.1)
+}
+
+/// Fails if a test has not masked its directory. No other process knows the secrets that it has captured.
+pub fn require_masked(dir: &Path) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !dir.join(UNMASKED.0).exists(),
+        "{} may hold secrets, because its test is running or was killed\nhint: wait for the test, or run it again",
+        dir.display()
+    );
+    Ok(())
+}
+
 /// Masks all files below `dir`, once their writers have ended. Text gets placeholders. In any other file a secret is
 /// overwritten with `*`, so that its offsets stay valid. A file that cannot be masked is deleted.
 pub fn mask_tree(dir: &Path) -> anyhow::Result<()> {
     let matcher = matcher();
-    if matcher.is_empty() {
-        return Ok(());
+    if !matcher.is_empty() {
+        mask_files(&matcher, dir)?;
     }
-    let mut result = Ok(());
-    for path in files_in(dir) {
-        // What its owner cannot read, nobody can upload.
-        if File::open(&path).is_ok()
-            && let Err(error) = mask_file(&matcher, &path)
-        {
-            let removed = fs::remove_file(&path).map_err(|_| error);
-            result =
-                result.and(removed.with_context(|| format!("remove the secrets from {}", path.display())));
-        }
-    }
-    result
+    // Only the directory of a test has the note.
+    let _ = fs::remove_file(dir.join(UNMASKED.0));
+    Ok(())
 }
 
 /// Masks a disk image such that [`with_restored_image`] finds its exact bytes.
@@ -113,6 +122,21 @@ pub fn files_in(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     entries.filter(|entry| entry.file_type().is_file()).map(walkdir::DirEntry::into_path)
 }
 
+fn mask_files(matcher: &Matcher, dir: &Path) -> anyhow::Result<()> {
+    let mut result = Ok(());
+    for path in files_in(dir) {
+        // What its owner cannot read, nobody can upload.
+        if File::open(&path).is_ok()
+            && let Err(error) = mask_file(matcher, &path)
+        {
+            let removed = fs::remove_file(&path).map_err(|_| error);
+            result =
+                result.and(removed.with_context(|| format!("remove the secrets from {}", path.display())));
+        }
+    }
+    result
+}
+
 fn mask_file(matcher: &Matcher, path: &Path) -> io::Result<()> {
     let offsets = offsets(matcher, path)?;
     if offsets.is_empty() {
@@ -155,7 +179,11 @@ fn offsets(matcher: &Matcher, path: &Path) -> io::Result<Vec<(u64, usize)>> {
 }
 
 /// Reads a file in chunks that overlap, and skips its holes.
-fn for_each_chunk(path: &Path, overlap: usize, mut visit: impl FnMut(u64, &[u8])) -> io::Result<()> {
+pub(super) fn for_each_chunk(
+    path: &Path,
+    overlap: usize,
+    mut visit: impl FnMut(u64, &[u8]),
+) -> io::Result<()> {
     let mut file = File::open(path)?;
     let mut chunk = Vec::new();
     let mut next = 0;

@@ -1,4 +1,4 @@
-//! Keeps secrets out of results, which are meant to be shared. `docs/secrets.md` is the user's view.
+//! Keeps secrets out of results, which are meant to be shared. `docs/systems.md` is the user's view.
 //!
 //! ```text
 //!   environment, flags, system files ─▶ sources ─▶ registry ─▶ matcher ─▶ files, stdout, stderr
@@ -15,6 +15,7 @@
 //! drops numbers, must mask it first, because the rest of a secret could no longer be found.
 
 mod files;
+mod logged;
 mod matcher;
 mod placeholder;
 mod registry;
@@ -32,8 +33,10 @@ use std::sync::{Arc, LazyLock, Mutex};
 use ordeal_base::threads::Lock;
 
 pub use self::files::{
-    change_history_line, files_in, mask_image, mask_tree, names_in_file, with_restored_image, write,
+    change_history_line, files_in, mask_image, mask_tree, names_in_file, note_unmasked, require_masked,
+    with_restored_image, write,
 };
+pub use self::logged::Logged;
 use self::matcher::{Matcher, Precision};
 pub use self::registry::Lifetime;
 use self::registry::Registry;
