@@ -1,9 +1,12 @@
 //! A run passes only if each of its checks has held: blind runs are unknown, and what is plainly wrong fails.
 
+use std::process::Command;
+
 use serde_json::Value;
 use test_support::{Need, require};
 
 use super::example::Example;
+use super::{ORDEAL, execute, json};
 
 /// One register store. The parameters say where its journal is, and how it writes to it.
 const SERVER: &str = r#"
@@ -91,6 +94,61 @@ fn data_outside_the_simulated_disk_leaves_durability_not_evaluated() {
     let summary = example.json(&format!("{RUN} --set mode=buffers"), 10);
     assert_eq!(checks_with(&summary, "failed"), ["history"], "{summary:#}");
     assert_eq!(checks_with(&summary, "not-evaluated"), ["durability"], "{summary:#}");
+}
+
+/// Makes the server sync a second journal on its disk, and keep a log and a pid file beside that disk.
+fn with_files_beside_the_disk(example: &Example) {
+    let start = "wal, trace = open('wal', 'a'), open('../trace', 'a', 1)
+pid = open('../pid', 'a+'); pid.seek(0); pid.read(); print(os.getpid(), file=pid, flush=True)
+def write(key, value):
+    print(key, file=trace); print(key, file=wal, flush=True); os.fsync(wal.fileno())
+";
+    example.edit("server.py", "def write(key, value):\n", start);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_part_of_the_data_outside_the_disk_is_told_from_logs_and_pid_files() {
+    let Some(example) = system("", "power n1 for 0.1") else { return };
+    with_files_beside_the_disk(&example);
+    let crash_test = "crash-test --system system.toml --operations 50 --states 3 --recovery-timeout 2m";
+    let beside = "--set place=.. --set mode=reopens";
+    let elsewhere = format!("--set place={}", example.0.path().display());
+    for line in [format!("{RUN} {beside}"), format!("{RUN} {elsewhere}"), format!("{crash_test} {beside}")] {
+        let result = example.json(&line, 11);
+        assert_eq!(checks_with(&result, "not-evaluated"), ["durability"], "{result:#}");
+        assert!(result["checks"].to_string().contains("/journal"), "{result:#}");
+    }
+    example.json(RUN, 0);
+    example.json(crash_test, 0);
+}
+
+#[test]
+fn a_library_of_the_host_hides_no_failed_assertion() {
+    let Some(example) = system("", "pause n1 for 0.1") else { return };
+    let mount = "mount -t overlay overlay -o lowerdir=mock:/usr/lib /usr/lib";
+    if !require(&[Need::Command(
+        "unshare -rm mount -t overlay overlay -o lowerdir=/usr/share:/usr/lib /usr/lib",
+    )]) {
+        return;
+    }
+    // As an SDK does, it reports only if the library is missing. An instrumented program must still find that.
+    let assertion = r#"
+report = {"id": "a", "message": "a", "assert_type": "always", "hit": True, "must_hit": True, "condition": False}
+if not os.path.exists("/usr/lib/libvoidstar.so"):
+    open(os.environ["LD_LIBRARY_PATH"].split(":")[-1] + "/libvoidstar.so")
+    print(json.dumps({"antithesis_assert": report}), file=open(os.environ["ANTITHESIS_SDK_LOCAL_OUTPUT"], "a"), flush=True)
+class Handler"#;
+    example.edit("server.py", "\nclass Handler", assertion);
+    std::fs::create_dir(example.0.path().join("mock")).unwrap();
+    let script = format!("{mount} && exec \"$0\" {RUN} --json");
+    // The second file takes the place to which the library would be moved.
+    for (file, code, status) in [("libvoidstar.so", 10, "failed"), ("ordeal", 11, "not-evaluated")] {
+        example.write(&format!("mock/{file}"), "");
+        let mut command = Command::new("unshare");
+        let output = execute(command.args(["-rm", "sh", "-c", &script, ORDEAL]).current_dir(&example.0));
+        assert_eq!(checks_with(&json(&output.exits(code).stdout), status), ["assertions"]);
+    }
 }
 
 #[test]

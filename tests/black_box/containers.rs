@@ -161,6 +161,37 @@ volumes: {shared: }
 /// The job succeeds only after the health check has run, in the image's shell.
 #[test]
 #[ignore = "long"]
+fn a_power_loss_proves_nothing_about_data_outside_the_volumes() {
+    let Some(project) = Project::needing(&[Need::SimulatedDisks]) else { return };
+    project.shell(
+        r"$EXAMPLES/make_image.py app.tar; mkdir -p tests/main
+        printf '#!/bin/sh\nsleep 0.1\n' >tests/main/parallel_driver_wait; chmod +x tests/main/*",
+    );
+    project.write(
+        "compose.yaml",
+        r#"
+services:
+  app:
+    image: docker-archive:app.tar
+    command: [sh, -c, 'cat ${STATE}; while echo 1 | tee -a ${STATE} /trace >/data/wal; do sleep 0.02; done']
+    volumes: ["data:/data"]
+  client:
+    image: docker-archive:app.tar
+    command: [sleep, "600"]
+    volumes: ["./tests:/opt/antithesis/test/v1:ro"]
+volumes: {data: {}}
+"#,
+    );
+    project.write("faults", "set time 3s\n2 power n1 for 0.1\n");
+    let run = |state: &str| {
+        project.run(User::OneId, &format!("run --compose compose.yaml --schedule faults --set STATE={state}"))
+    };
+    run("/state").exits(11).stdout_has("a node read /state");
+    run("/data/state").exits(0);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_pulled_image_keeps_the_settings_that_only_docker_has() {
     let Some(project) = Project::needing(&REGISTRY) else { return };
     project.shell(

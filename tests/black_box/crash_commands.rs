@@ -67,6 +67,21 @@ fn correct_ways_to_save_a_file_pass() {
 }
 
 #[test]
+fn acknowledgements_that_a_buffer_held_back_earn_no_pass() {
+    let Some(example) = example() else { return };
+    // Each version becomes durable only after it has been acknowledged.
+    let run = saving(&example, "sync(); os.fsync(put('new')); os.rename('new', 'f')");
+    let buffered = format!("lines=$({run}); sync .; echo \"$lines\"");
+    let check = r#"last=$(tail -n 1); [ "$(cat f)" -ge "${last:-0}" ]"#;
+    result(crash_test(&example, [SETUP, &format!("{run}; sync ."), check], "--json"), 10);
+    let unknown = result(crash_test(&example, [SETUP, &buffered, check], "--json"), 11);
+    assert_eq!(unknown["weak"][0]["kind"], "no-writes-at-risk", "{unknown}");
+    // The lines of a summary acknowledge one step.
+    let summary = "echo 1 >new; sync new; mv new f; sync .; printf '0\\n1\\n1\\n'";
+    result(crash_test(&example, [SETUP, summary, check], "--json"), 0);
+}
+
+#[test]
 fn a_finding_names_the_mildest_crash_that_shows_it() {
     let Some(example) = example() else { return };
     for (statements, needs) in [

@@ -6,6 +6,7 @@
 //! - [`Supervisor`]: every start, graceful stops, and the nodes that are lost. Its `Launcher` builds the processes.
 //! - [`NodeDisks`], [`NodeClocks`], [`Network`] and `Limits`: each resource with its faults.
 //! - [`NodeFiles`]: corruption and rollbacks. [`Membership`]: the system's status and admin APIs.
+//! - [`Strays`]: the files that a power loss cannot reach.
 //! - [`Stalls`] and [`Guests`]: function stalls, and a user's commands in the nodes of a local cluster.
 //!
 //! `process` watches one node, using `tree`, `log`, `log_files` and the `/proc` readers in `proof`. [`single`] and
@@ -39,6 +40,7 @@ mod roles;
 pub mod single;
 mod spawner;
 mod stalls;
+mod strays;
 mod supervisor;
 mod traffic;
 mod tree;
@@ -71,6 +73,7 @@ pub use self::processes::Processes;
 pub use self::proof::until;
 pub use self::roles::roles_of;
 pub use self::stalls::Stalls;
+pub use self::strays::Strays;
 pub use self::supervisor::markers::is_set_up;
 pub use self::supervisor::{FailedStart, Supervisor};
 

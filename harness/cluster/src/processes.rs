@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
 use ordeal_base::node_id::NodeId;
-use ordeal_base::threads::concurrently;
+use ordeal_base::threads::{Lock, concurrently};
 use ordeal_lab::disk::{Loss, LossReport};
 
 use crate::disks::NodeDisks;
@@ -22,7 +22,7 @@ use crate::observe::Release;
 use crate::per_node::PerNode;
 use crate::process::{Process, describe};
 use crate::tree::ProcessTree;
-use crate::{Crash, Evidence, NodeState, Unsynced, Verification, describe_state, proof};
+use crate::{Crash, Evidence, NodeState, Strays, Unsynced, Verification, describe_state, proof};
 
 /// How long a node may take to exit after SIGKILL.
 pub(crate) const KILL_TIME_MAX: Duration = Duration::from_secs(5);
@@ -34,6 +34,7 @@ pub struct Processes {
     env: Arc<Environment>,
     disks: Arc<NodeDisks>,
     processes: PerNode<Process>,
+    strays: Mutex<Strays>,
 }
 
 impl Processes {
@@ -41,6 +42,11 @@ impl Processes {
     #[must_use]
     pub fn state(&self, node: NodeId) -> NodeState {
         self.processes.find(node).map_or(NodeState::Down, |process| process.state())
+    }
+
+    /// Returns the files outside the simulated disks, which each power loss begins to watch.
+    pub fn strays(&self) -> MutexGuard<'_, Strays> {
+        self.strays.locked()
     }
 
     /// Returns the state of each node, without spares.
@@ -117,7 +123,7 @@ impl Processes {
     }
 
     pub(crate) fn new(env: Arc<Environment>, disks: Arc<NodeDisks>) -> Processes {
-        Processes { env, disks, processes: PerNode::new() }
+        Processes { env, disks, processes: PerNode::new(), strays: Mutex::default() }
     }
 
     /// Creates the directory and the log of a node, which is down.
@@ -248,6 +254,11 @@ impl Processes {
             self.disks.get(node)?.lose_power(&loss)
         })?;
         self.disks.note_power_loss(&Vec::from_iter(reports.iter().map(|report| report.amount)));
+        for process in &processes {
+            if let Some(since) = process.serving_since() {
+                self.strays().watch(&*self.env.system, &self.env.dir, process.node(), since);
+            }
+        }
         let mut proofs = Vec::new();
         let mut unsynced = Vec::new();
         for ((&node, killed), LossReport { amount, mut changes }) in nodes.iter().zip(killed).zip(reports) {

@@ -19,6 +19,7 @@
 
 mod actions;
 mod advice;
+mod buffered;
 mod cause;
 mod commands;
 mod crash;
@@ -51,11 +52,14 @@ mod triage;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::anyhow;
+use ordeal_base::text::printable;
+use ordeal_cluster::Strays;
+use ordeal_cluster::single::NODE;
 use ordeal_lab::disk::call::CallKind;
 use ordeal_lab::disk::image::Image;
 use ordeal_lab::disk::{DiskModel, self_test};
@@ -266,7 +270,9 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     let runner = prepare(config, &scratch, interrupt)?;
     config.program.save(&dir)?;
     screen.progress(|| "preparing the data directory".to_owned());
-    let (mut recording, mut problem) = runner.record(&runner.install()?, &dir, None, screen)?;
+    let installed = runner.install()?;
+    let began = SystemTime::now();
+    let (mut recording, mut problem) = runner.record(&installed, &dir, None, screen)?;
     describe_recording(config, &recording, summary)?;
     if interrupt.is_requested() {
         return Ok(());
@@ -297,6 +303,12 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     if !is_testable(config, &recording, summary) {
         return Ok(());
     }
+    if let Some(path) = stray_with_data(&runner, &recording, config, began + first_start)? {
+        let reason =
+            format!("a restart reads {}, which no crash can reach", printable(&path.to_string_lossy()));
+        summary.note_undecided("outside-data", reason, SERVER_FILES_HINT);
+        return Ok(());
+    }
     if depends_on_outside(&runner, &recording, config)? {
         let reason = "the server fails to restart even without a crash, once its files elsewhere are gone";
         summary.note_undecided("outside-data", reason, SERVER_FILES_HINT);
@@ -313,6 +325,16 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     drop(search);
     summary.exhausted = !exhausted.contains(&false);
     note_gaps(config, &recording, summary);
+    let is_passing = summary.findings.is_empty() && !interrupt.is_requested();
+    if is_passing && config.program.server().is_none() && config.faults.iter().any(|it| it.is_crash()) {
+        let timeout = config.recovery_timeout.unwrap_or(TIMEOUT_MAX);
+        if buffered::has_held_lines_back(&runner, &recording, timeout)? {
+            let reason =
+                "--run printed the lines of several steps at once, so no crash between them had one to lose";
+            let hint = "flush each line, and print one line for steps that are acknowledged together";
+            summary.note_undecided("no-writes-at-risk", reason, hint);
+        }
+    }
     summary.note_searched();
     Ok(())
 }
@@ -347,12 +369,32 @@ fn depends_on_outside(runner: &Runner<'_>, recording: &Recording, config: &Confi
     if config.program.server().is_none() || config.outside.lasting_paths().is_empty() {
         return Ok(false);
     }
+    Ok(matches!(restart_at_end(runner, recording, config)?, Recovered::Invalid(_)))
+}
+
+/// Returns a file beside the server's disk in which it keeps data. Every state would find that whole.
+fn stray_with_data(
+    runner: &Runner<'_>,
+    recording: &Recording,
+    config: &Config,
+    serving_since: SystemTime,
+) -> anyhow::Result<Option<PathBuf>> {
+    let Runner::Server(node) = runner else { return Ok(None) };
+    let mut strays = Strays::default();
+    strays.watch(node.system(), &node.driver.dir, NODE, serving_since);
+    if strays.is_watching() {
+        restart_at_end(runner, recording, config)?;
+    }
+    Ok(strays.data_file(serving_since))
+}
+
+/// Restarts the server on the disk that it has left.
+fn restart_at_end(runner: &Runner<'_>, recording: &Recording, config: &Config) -> anyhow::Result<Recovered> {
     let end = recording.journal.entries().len();
     let timeout = config.recovery_timeout.unwrap_or(TIMEOUT_MAX);
     let restart =
         Restart::new(&recording.history, &recording.script, recording.journal.time_ns(end), timeout);
-    let recovery = runner.restart(&recording.journal.image(end)?, restart, "control")?;
-    Ok(matches!(recovery.outcome, Recovered::Invalid(_)))
+    Ok(runner.restart(&recording.journal.image(end)?, restart, "control")?.outcome)
 }
 
 /// Runs the check before and after the recorded command, and returns the longer time.

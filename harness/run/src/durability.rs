@@ -1,15 +1,17 @@
 //! Decides whether the power losses of a run could have cost data.
 //!
 //! A power loss reaches only the simulated disks. A system that keeps its data elsewhere survives each one, whether it
-//! syncs or not, so its valid history is no evidence. A system whose disks sync in step with its writes has its data there.
-//! Any other is suspect, although it may rightly rely on its replicas, and the check then looks for proof.
+//! syncs or not, so its valid history is no evidence. One proof of that is a [stray](ordeal_cluster::Strays) that a node
+//! reads when it restarts. A system whose disks do not sync in step with its writes is suspect too, although it may rightly
+//! rely on its replicas, and the check then looks for further proof.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
 use ordeal_cluster::Cluster;
 use ordeal_history::display::counted;
@@ -30,8 +32,22 @@ pub(super) struct Baseline {
     syncs: u64,
 }
 
+/// A file outside the simulated disk that a node has open for writing.
+struct OpenFile {
+    node: NodeId,
+    /// As the node sees it.
+    path: PathBuf,
+    metadata: fs::Metadata,
+}
+
 impl Baseline {
-    pub(super) fn take(cluster: &Cluster) -> Baseline {
+    pub(super) fn take(cluster: &Cluster, nodes_dir: &Path) -> Baseline {
+        for OpenFile { node, path, metadata } in open_files(cluster, nodes_dir) {
+            // In a container, the path may mean another file.
+            if path.metadata().is_ok_and(|own| (own.dev(), own.ino()) == (metadata.dev(), metadata.ino())) {
+                cluster.processes().strays().note_open(node, path);
+            }
+        }
         Baseline { began: SystemTime::now(), syncs: syncs(cluster) }
     }
 }
@@ -45,7 +61,14 @@ impl Run<'_> {
         }
         let syncs = syncs(cluster).saturating_sub(baseline.syncs);
         let acknowledged = format!("{writes} acknowledged writes");
-        if syncs * WRITES_PER_SYNC_MAX < writes {
+        let miss = |proof: String| {
+            let reason = format!("the data lies outside the simulated disk: {proof}; {REMEDY}");
+            self.session.checks().miss(Check::Durability, reason);
+        };
+        let stray = cluster.processes().strays().data_file(baseline.began);
+        if let Some(path) = stray {
+            miss(format!("a node read {} after a power loss", printable(&path.to_string_lossy())));
+        } else if syncs * WRITES_PER_SYNC_MAX < writes {
             let bytes_min = writes / cluster.nodes().len() as u64;
             let proof = match file_outside(cluster, &self.session.dir.nodes(), baseline.began, bytes_min) {
                 Some(path) => Some(format!("a node writes to {}", printable(&path.to_string_lossy()))),
@@ -57,8 +80,7 @@ impl Run<'_> {
                 None => None,
             };
             if let Some(proof) = proof {
-                let reason = format!("the data lies outside the simulated disk: {proof}; {REMEDY}");
-                self.session.checks().miss(Check::Durability, reason);
+                miss(proof);
             }
         }
         let faults = counted(losses.count, "power fault");
@@ -73,21 +95,28 @@ fn syncs(cluster: &Cluster) -> u64 {
 
 /// Returns a file that a node is writing beyond the reach of a power loss, and that is large enough to hold its data.
 fn file_outside(cluster: &Cluster, nodes_dir: &Path, since: SystemTime, bytes_min: u64) -> Option<PathBuf> {
-    let effects = effects_dir(&fs::canonicalize(nodes_dir).ok()?);
-    let mut nodes = cluster.all_nodes();
-    nodes.retain(|&node| cluster.disks().syncs(node).is_some());
-    for pid in nodes.into_iter().flat_map(|node| cluster.processes().own_pids(node)) {
-        for link in written_files(pid).unwrap_or_default() {
-            let (Ok(path), Ok(file)) = (fs::read_link(&link), fs::metadata(&link)) else { continue };
-            let has_changed = file.modified().is_ok_and(|modified| modified > since);
+    let has_grown = |file: &OpenFile| {
+        file.metadata.modified().is_ok_and(|modified| modified > since) && file.metadata.len() >= bytes_min
+    };
+    open_files(cluster, nodes_dir).into_iter().find(has_grown).map(|file| file.path)
+}
+
+/// Returns those of the nodes that have a simulated disk.
+fn open_files(cluster: &Cluster, nodes_dir: &Path) -> Vec<OpenFile> {
+    let Ok(effects) = fs::canonicalize(nodes_dir).map(|dir| effects_dir(&dir)) else { return Vec::new() };
+    let mut files = Vec::new();
+    for node in cluster.all_nodes().into_iter().filter(|&node| cluster.disks().syncs(node).is_some()) {
+        let pids = cluster.processes().own_pids(node);
+        for link in pids.into_iter().flat_map(|pid| written_files(pid).unwrap_or_default()) {
+            let (Ok(path), Ok(metadata)) = (fs::read_link(&link), fs::metadata(&link)) else { continue };
             // The harness itself has nodes report the effects of jobs and their assertions in files.
             let is_report = path.starts_with(&effects) || path.ends_with("sdk.jsonl");
-            if file.is_file() && has_changed && file.len() >= bytes_min && !is_report {
-                return Some(path);
+            if metadata.is_file() && !is_report {
+                files.push(OpenFile { node, path, metadata });
             }
         }
     }
-    None
+    files
 }
 
 /// Returns whether a node that serves clients has written to a real disk, and so does not keep its data only in memory.

@@ -170,7 +170,7 @@ impl Run<'_> {
                 Start { session, cluster, is_aimed, give_up: &is_over, restart_exited: &restart_exited };
             self.transport.start_clients(part, &start)
         };
-        let baseline = Baseline::take(cluster);
+        let baseline = Baseline::take(cluster, &session.dir.nodes());
         let load = Box::new(Load::start(parts, &start)?);
         drop(wait);
         let watched = self.with_online_checker(cluster, checker, || self.under_load(cluster, &load));

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, mpsc};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
@@ -118,6 +118,8 @@ struct Incarnation {
     /// Whether it was killed because it never became ready.
     hung: bool,
     started: Option<Instant>,
+    /// When it began to listen, on the clock of file times.
+    serving_since: Option<SystemTime>,
     ended: Option<ExitStatus>,
 }
 
@@ -456,6 +458,15 @@ impl Process {
     /// Allows the node to exit from the moment that it is next started.
     pub(super) fn allow_exit_after_next_start(&self, allowance: ExitAllowance) {
         self.life.locked().next_allowance = Some(allowance);
+    }
+
+    pub(super) fn note_serving(&self) {
+        self.life.locked().current.serving_since = Some(SystemTime::now());
+    }
+
+    /// Returns when its latest start began to listen, if it did.
+    pub(super) fn serving_since(&self) -> Option<SystemTime> {
+        self.life.locked().current.serving_since
     }
 
     pub(super) fn set_corrupted(&self, corrupted: bool) {

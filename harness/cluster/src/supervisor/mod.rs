@@ -392,7 +392,11 @@ impl Supervisor {
     /// Starts all nodes and waits until they are ready, or until `give_up` returns true.
     pub(crate) fn boot(&self, give_up: &dyn Fn() -> bool) -> anyhow::Result<BootOutcome> {
         if let Some(system) = self.env.system.external() {
-            return Boot::new(self, system, give_up).run();
+            let outcome = Boot::new(self, system, give_up).run()?;
+            for process in self.processes.all().values() {
+                process.note_serving();
+            }
+            return Ok(outcome);
         }
         let nodes = self.processes.nodes();
         if let Some(system) = self.env.system.maelstrom() {
@@ -472,6 +476,9 @@ impl Supervisor {
             .and_then(|(pid, stdout)| Ok((pid, self.await_address(node, &stdout)?)));
         self.env.hub.set_phase(node, Phase::Ready);
         let (pid, address) = started?;
+        if !self.env.hub.is_start_struck() {
+            self.processes.get(node)?.note_serving();
+        }
         self.env.lab.listening(node, address);
         Ok((pid, address))
     }

@@ -69,6 +69,12 @@ impl History {
         }
     }
 
+    /// Returns the history of a command that has printed only so many of these lines.
+    pub(crate) fn first_lines(&self, count: usize) -> History {
+        let Events::Output(bytes, ends) = &self.events else { unreachable!("only a command prints lines") };
+        History::of_output(bytes.clone(), &Vec::from_iter(ends[..count].iter().map(|end| (0, *end))))
+    }
+
     /// Creates an empty history file, replacing any older one.
     pub fn create(path: &Path, is_key_value: bool, origin: Instant) -> anyhow::Result<Recorder> {
         let _ = std::fs::remove_file(path);
