@@ -98,6 +98,23 @@ fn a_crash_test_reproduces_without_its_original_files_and_an_incomplete_export_f
 }
 
 #[test]
+fn a_run_from_another_checkout_replays_and_exports() {
+    let Some(original) = Example::needing("system.toml") else { return };
+    shell(&original, "$0 system init kv");
+    original.edit("kv/system.toml", "\nname = ", "\ncrash_patterns = ['^listening']\nname = ");
+    original.run("run --system kv --nodes 1 --faults none --time 1s").exits(12);
+    let download = Example(tempfile::tempdir().unwrap());
+    fs::rename(original.0.path().join("ordeal-runs"), download.0.path().join("ordeal-runs")).unwrap();
+    drop(original);
+
+    download.run("export -o bug").exits(3).reports_error("does not exist").stderr_has("client.py, server.py");
+    shell(&download, "$0 system init kv");
+    download.run("replay latest --confidence 95").exits(1);
+    download.run("export -o bug").exits(0);
+    assert_eq!(download.read("bug/system/server.py"), download.read("kv/server.py"));
+}
+
+#[test]
 fn the_variables_of_the_shell_stay_out_of_a_report() {
     let example = Example::new();
     example.run("run --nodes 1 --faults none --time 1s --require-ops 1000000000").exits(14);

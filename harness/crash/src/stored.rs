@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use ordeal_output::secrets;
+use ordeal_results::artifacts::Store;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -48,12 +49,19 @@ impl StoredTest {
         StoredTest { dir: dir.to_owned() }
     }
 
-    /// Finds a test by its name or path, or by the path of one of its findings.
+    /// Returns the directories of tests and images that a name may stand for.
+    #[must_use]
+    pub fn candidates(store: &Path, name: &str) -> Vec<PathBuf> {
+        let mut candidates = vec![store.join(CRASH_TESTS).join(name)];
+        candidates.extend(Store::at(store).candidates(name));
+        candidates
+    }
+
+    /// Finds a test by its name or path, or by that of one of its findings.
     #[must_use]
     pub fn find(store: &Path, name: &str) -> Option<StoredTest> {
         let tests = store.join(CRASH_TESTS).canonicalize().ok();
-        let candidates = [store.join(CRASH_TESTS).join(name), store.join(name), name.into()];
-        candidates.into_iter().find_map(|path| {
+        StoredTest::candidates(store, name).into_iter().find_map(|path| {
             let path = path.canonicalize().ok().filter(|path| path.is_dir())?;
             let is_test = |dir: &&Path| {
                 dir.join(RESULT).is_file() || (tests.is_some() && dir.parent() == tests.as_deref())

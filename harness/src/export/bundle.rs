@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use ordeal_output::secrets;
 use ordeal_plan::Schedule;
 use ordeal_system::external::secrets::mark_system;
-use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME};
+use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME, relocate};
 use toml::{Table, Value};
 
 use super::files::{Files, file_name, normalize};
@@ -115,6 +115,10 @@ impl Bundle {
         let system_files = [FILE_NAME, UPGRADE_FILE_NAME].map(|name| format!("{DIR}/{name}"));
         self.notes.extend(left_out::of_settings(out, &[name, &system_files[0], &system_files[1]]));
         write_script(out, command)
+    }
+
+    pub(super) fn binary_files(&self) -> impl Iterator<Item = PathBuf> {
+        self.files.copied.iter().filter(|path| left_out::is_binary(path)).cloned()
     }
 
     /// Returns a top-level string of the system file.
@@ -240,14 +244,15 @@ pub(super) fn write_script(out: &Path, command: &str) -> anyhow::Result<()> {
 
 /// Marks the secrets of a stored system file. Returns it, and the base of its relative paths.
 fn read_system_file(path: &Path) -> anyhow::Result<(Table, PathBuf)> {
-    let mut table: Table = fs::read_to_string(path)?.parse()?;
+    let text = fs::read_to_string(path)?;
+    let mut table: Table = text.parse()?;
     secrets::restore_table(&mut table);
     // The parameters have the values that were drawn.
     table.remove("vary");
     table.remove("vary_fast");
     let here = table.remove("here");
     let here = here.as_ref().map_or(Some("."), Value::as_str).context("`here` is not a path")?;
-    let here = path.with_file_name("").join(here);
+    let here = relocate(&path.with_file_name("").join(here), &text)?;
     mark_system(&table, &here);
     Ok((table, here))
 }

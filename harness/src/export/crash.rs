@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use ordeal_crash::{COMMANDS, CRASH_TESTS, Needs, RECORDING_LOG, SETTINGS};
+use ordeal_crash::{COMMANDS, Needs, RECORDING_LOG, SETTINGS, StoredTest};
 use ordeal_lab::directory::copy_tree;
 use ordeal_output::secrets;
 use ordeal_plan::Schedule;
@@ -59,7 +59,7 @@ struct RootCause {
 impl CrashExport {
     /// Finds an image by its name or path, or by that of its test, which stands for the most serious finding.
     pub(crate) fn find(store: &Path, name: &str) -> anyhow::Result<Option<CrashExport>> {
-        let candidates = [store.join(CRASH_TESTS).join(name), store.join(name), name.into()];
+        let candidates = StoredTest::candidates(store, name);
         let Some(mut dir) =
             candidates.into_iter().find(|it| it.join(STATE).is_file() || it.join(RESULT).is_file())
         else {
@@ -72,7 +72,9 @@ impl CrashExport {
                 &image.with_context(|| format!("crash test {name} has no failing image\n{hint}"))?,
             ));
         }
-        Ok(Some(CrashExport { dir: dir.canonicalize()? }))
+        let dir = dir.canonicalize()?;
+        secrets::require_masked(dir.parent().unwrap_or(&dir))?;
+        Ok(Some(CrashExport { dir }))
     }
 
     /// Fills an empty directory.
@@ -87,6 +89,8 @@ impl CrashExport {
         // The export is tried with a run, which must not change real files either.
         schedule.options.confined = Some(true);
         let mut bundle = Bundle::of(&self.dir, schedule, included)?;
+        let logged = logged_in(&self.dir, "server.log");
+        logged.mark_those_in(secrets::files_in(&self.dir.join(DISK)).chain(bundle.binary_files()))?;
         let redactor = bundle.redactor(self.dir.parent().as_slice(), "test");
         let state: Finding = read(&self.dir.join(STATE))?;
         bundle.write(out, SETTINGS, COMMAND, &redactor)?;
@@ -193,6 +197,15 @@ fn report(
          `server.log` has the output of the restarted server, and `history.jsonl` the operations."
             .to_owned(),
     ])
+}
+
+/// Returns the credentials in a log of an image, and in that of its recording.
+pub(super) fn logged_in(dir: &Path, log: &str) -> secrets::Logged {
+    let mut logged = secrets::Logged::default();
+    for name in [log].into_iter().chain(recording_log(dir)) {
+        logged.add_file(&dir.join(name));
+    }
+    logged
 }
 
 /// Returns the name of that file, unless the image is from a release that did not keep it.

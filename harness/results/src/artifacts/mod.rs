@@ -1,7 +1,19 @@
 //! Run directories. Files are written as the run proceeds, so a killed harness leaves a readable prefix.
 //!
 //! The event log is locked while the run is alive, and `verdict.json` is written last, by rename.
-//! docs/verdicts.md lists the files.
+//! docs/verdicts.md lists the files that a user reads. The others are:
+//!
+//! ```text
+//!   plan.json, names.json                      the plan, and the names of the nodes
+//!   workload.json, jobs.json, effects.jsonl    how the history is checked, and the jobs that ran
+//!   observations.jsonl, stalls.jsonl           the nodes' events, and the function stalls
+//!   problems.json, warnings.json               what failed, and what did not decide the run
+//!   coverage.json, availability.json           what was tested, and the metrics of each fault
+//!   require.json, reproduction.json            the limits of `--require`, and the rates of replays
+//!   diagnostics.json, stopped/                 the nodes' state after a failure, or at a violation
+//!   shrunk-run/, speed-1/                      a failing run of the shrunk schedule; replays in real time
+//!   nodes/NODE/log, log.times                  a node's output, and the arrival time of each line
+//! ```
 
 mod availability;
 mod coverage;
@@ -17,6 +29,7 @@ pub mod logs;
 mod maelstrom;
 mod measure;
 mod names;
+mod night_groups;
 mod problems;
 mod reproduction;
 pub mod require;
@@ -51,6 +64,7 @@ pub use self::logs::LogLine;
 pub use self::maelstrom::{Net, OkFraction, Results, SetResults};
 pub use self::measure::{FrameCounts, KindCount, Measure, WireCounts};
 pub use self::names::{named_diagnosis, named_events, named_incident, named_problem};
+pub use self::night_groups::NIGHT_REPORT;
 pub(crate) use self::problems::{anomaly_problem, further_anomaly_problem};
 pub use self::reproduction::Reproduction;
 pub use self::require::{Requirement, RequirementError};
@@ -159,7 +173,8 @@ impl Store {
         Ok(Store { dir })
     }
 
-    /// Creates the directory of a new run under an unused name, and points `latest` at it.
+    /// Creates the directory of a new run under an unused name, and points `latest` at it. It counts as unmasked until
+    /// [`secrets::mask_tree`] has seen it.
     ///
     /// # Errors
     /// If the directory or the link cannot be created.
@@ -170,6 +185,7 @@ impl Store {
             let path = self.dir.join(&name);
             match fs::create_dir(&path) {
                 Ok(()) => {
+                    secrets::note_unmasked(&path).map_err(|source| StoreError::io(&path, source))?;
                     self.point_latest(&name)?;
                     return Ok(RunDir::new(path));
                 }
@@ -201,13 +217,18 @@ impl Store {
         Ok(paths.into_iter().map(RunDir::new).collect())
     }
 
-    /// Finds a run by its name, its path or `latest`.
+    /// Returns the directories that a name may stand for: one in the store, a path, or a night's group of failures.
+    pub fn candidates(&self, name: &str) -> impl Iterator<Item = PathBuf> {
+        let group = std::iter::once_with(move || night_groups::kept(&self.dir, name)).flatten();
+        [self.dir.join(name), PathBuf::from(name)].into_iter().chain(group)
+    }
+
+    /// Finds a run by its name, its path, `latest`, or the id of a night's group of failures.
     ///
     /// # Errors
     /// [`StoreError::NoRun`].
     pub fn find(&self, name: &str) -> Result<RunDir, StoreError> {
-        let candidates = [self.dir.join(name), PathBuf::from(name)];
-        for path in candidates {
+        for path in self.candidates(name) {
             if path.join(rundir::PLAN).is_file() {
                 return Ok(RunDir::new(path.canonicalize().unwrap_or(path)));
             }

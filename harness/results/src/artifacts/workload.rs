@@ -69,7 +69,9 @@ impl KeptPromise {
     /// Returns the finding and the advice, one line each.
     pub fn advice(&self) -> [String; 2] {
         let KeptPromise { promise, undecided } = self;
-        let mut finding = format!("no fault is needed; the strongest promise kept is {promise}");
+        // The headline may be about a later anomaly, and name the faults of that one.
+        let mut finding =
+            format!("the earliest anomaly needed no fault; the strongest promise kept is {promise}");
         if !undecided.is_empty() {
             finding += &format!(" ({} undecided)", undecided.join(", "));
         }

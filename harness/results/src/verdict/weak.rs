@@ -218,7 +218,8 @@ fn unreached_states(coverage: &Coverage, expected: &ExpectedStates, time: &str) 
     if expected.installation && coverage.snapshots_installed == Some(0) {
         names.push("snapshot installation");
     }
-    let hint = format!("{time}, or settings that make it more frequent; docs/rare-states.md explains them");
+    let hint =
+        format!("{time}, or settings that make it more frequent; docs/faults.md#rare-states explains them");
     (!names.is_empty()).then(|| {
         weakness("unreached-states", format!("never seen under a fault: {}", names.join(", ")), hint)
     })

@@ -27,6 +27,7 @@ mod probe;
 mod probe_spec;
 mod publish;
 mod reconfigure;
+mod relocation;
 mod roles;
 pub mod secrets;
 mod setup;
@@ -71,6 +72,7 @@ pub use self::file::SetError;
 use self::file::{Builtin, SystemFile};
 pub use self::launch::NodeProcess;
 use self::node_values::NodeValues;
+pub use self::relocation::relocate;
 pub use self::roles::Condition;
 use self::roles::Layout;
 pub use self::start::write_all;
@@ -160,6 +162,9 @@ pub struct SystemSummary {
     pub canary: Vec<String>,
     pub min_nodes: Option<u32>,
     pub max_nodes: Option<u32>,
+    /// The largest cluster that a run may choose by itself. A server whose default is one node may not form clusters.
+    #[serde(skip)]
+    pub drawn_nodes_max: Option<u32>,
     /// The values from which each run draws a parameter.
     pub vary: BTreeMap<String, Vec<String>>,
     /// Those that it draws from instead at a speed above 1.
@@ -204,7 +209,14 @@ impl ExternalSystem {
             }
         });
         let (mut file, dir) = load_file(name, set)?;
-        let here: PathBuf = dir.join(file.here.clone().unwrap_or_default()).components().collect();
+        let mut here: PathBuf = dir.join(file.here.clone().unwrap_or_default()).components().collect();
+        if file.here.as_deref().is_some_and(Path::is_absolute) {
+            // A stored run can be read and checked without its system's files.
+            match relocate(&here, &file.stored) {
+                Ok(found) => here = found,
+                Err(error) => file.warnings.push(error.to_string()),
+            }
+        }
         // A preset has no secrets, and no files in the working directory.
         if PRESETS.iter().all(|(preset, _)| *preset != name) {
             let warnings = secrets::mark_system(&file.table_with(set)?, &here);
@@ -257,6 +269,8 @@ impl ExternalSystem {
             .faults()
             .into_iter()
             .partition(|name| FaultKind::find(name).is_some_and(|kind| opt_in.contains(&kind.family())));
+        let max_nodes = self.layout.size().or(file.max_nodes);
+        let is_single = self.defaults(None).is_ok_and(|defaults| defaults["nodes"] == "1");
         SystemSummary {
             name: file.name.clone(),
             description: printable(&file.description),
@@ -266,7 +280,8 @@ impl ExternalSystem {
             opt_in_faults,
             canary: file.canary.clone(),
             min_nodes: self.layout.size().or(file.min_nodes),
-            max_nodes: self.layout.size().or(file.max_nodes),
+            max_nodes,
+            drawn_nodes_max: if is_single { Some(1) } else { max_nodes },
             vary: texts(&file.vary),
             vary_fast: texts(&file.vary_fast),
             actions: file.actions.keys().cloned().collect(),

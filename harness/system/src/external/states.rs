@@ -12,7 +12,7 @@ use super::{ExternalSystem, printable};
 
 /// Each pattern is matched against every line of the logs.
 const STATES_MAX: usize = 32;
-const HINT: &str = "hint: docs/rare-states.md describes this table";
+const HINT: &str = "hint: docs/faults.md#rare-states describes this table";
 
 /// A declared state, with the parameters of a run.
 pub struct RareState {
