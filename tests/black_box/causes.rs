@@ -216,7 +216,7 @@ fn every_place_describes_the_shrunk_run_and_names_what_its_power_loss_undid() {
     let brief = example.run("run --schedule faults --vary none").exits(10).stdout;
     assert!(brief.contains("not synced   n1 lost the "), "{brief}");
     // The first replay runs whatever the budget.
-    example.run("shrink latest --budget 1s --jobs 1").exits(0);
+    example.run("shrink latest --budget 1ms --jobs 1").exits(0);
 
     // The shrunk run moves with the original.
     let root = example.0.path();

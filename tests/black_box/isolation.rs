@@ -10,7 +10,7 @@ use super::{execute, json, ordeal};
 
 /// Returns the first code block in this language from the manual page.
 fn documented(language: &str) -> &'static str {
-    let rest = include_str!("../../docs/isolation.md").split_once(&format!("```{language}\n")).unwrap().1;
+    let rest = include_str!("../../docs/checking.md").split_once(&format!("```{language}\n")).unwrap().1;
     rest.split_once("```").unwrap().0
 }
 

@@ -124,7 +124,7 @@ fn a_night_and_a_merge_compare_their_failing_runs_with_the_passing_ones() {
     };
     let best_line = |store: &str, report: &Value| {
         let page = format!("{store}/{}", report["groups"][0]["reports"][0]["path"].as_str().unwrap());
-        assert!(example.read(&page).contains("The night that found this"));
+        assert!(example.read(&page).contains("The night of this run"));
         let kept = example.json(&format!("show {}", page.strip_suffix("/report.html").unwrap()), 0);
         kept["diagnosis"]["rare_lines"][0].clone()
     };

@@ -12,7 +12,7 @@ use super::serve::{Server, empty, unpack};
 use super::tab::Tab;
 
 const ZOOKEEPER: &str = "tests/cases/zookeeper-lost-write.tar.xz";
-const RELEASE: &str = "tests/releases/f8eb0fd/release-f8eb0fd.tar.xz";
+pub(super) const RELEASE: &str = "tests/releases/f8eb0fd/release-f8eb0fd.tar.xz";
 const WRITE_SKEW: &str = "{:process 0, :type :invoke, :f :txn, :value [[:r :x nil] [:append :y 1]]}
     {:process 1, :type :invoke, :f :txn, :value [[:r :y nil] [:append :x 1]]}
     {:process 0, :type :ok, :f :txn, :value [[:r :x []] [:append :y 1]]}
@@ -51,7 +51,7 @@ fn open_run(archive: &str, run: &str) -> Option<(Example, Tab, String)> {
 
 /// Asserts that an element with this text is on the screen, whole.
 #[track_caller]
-fn assert_seen(tab: &mut Tab, selector: &str, text: &str) {
+pub(super) fn assert_seen(tab: &mut Tab, selector: &str, text: &str) {
     let all = format!("[...document.querySelectorAll({selector:?})]");
     let is_seen =
         tab.eval(&format!("{all}.filter((it) => it.textContent.includes({text:?})).some({IS_SEEN})"));
@@ -59,7 +59,7 @@ fn assert_seen(tab: &mut Tab, selector: &str, text: &str) {
 }
 
 /// Waits until a pane fills the strip and its tab is marked.
-fn wait_for_pane(tab: &mut Tab, id: &str) {
+pub(super) fn wait_for_pane(tab: &mut Tab, id: &str) {
     tab.wait(&format!(
         "document.getElementById('{id}-tab').ariaSelected === 'true' && \
          Math.abs(document.getElementById('{id}').offsetLeft - document.getElementById('panes').scrollLeft) < 1"
@@ -91,6 +91,20 @@ fn the_cause_the_operations_the_fault_and_the_log_line_are_on_the_first_screen()
     wait_for_pane(&mut tab, "log-pane");
     assert_seen(&mut tab, "#lanes", "");
     assert!(tab.text("#log-rows .chosen").contains("Truncating log"));
+}
+
+#[test]
+fn the_first_pane_has_the_height_that_it_needs() {
+    let Some((example, mut tab, url)) = open_run(RELEASE, "runs/stale") else { return };
+    assert_seen(&mut tab, "#diagnosis", "");
+    let empty_px =
+        tab.eval("innerHeight - document.getElementById('diagnosis').getBoundingClientRect().bottom");
+    assert!(empty_px.as_f64().unwrap() < 90.0, "{empty_px}");
+
+    // A passing run starts with the plots, whose time axis is at their bottom.
+    example.run("report runs/stalls --again").exits(0);
+    tab.open(&url.replace("/stale/", "/stalls/"));
+    assert_seen(&mut tab, "#plot", "");
 }
 
 #[test]
@@ -143,6 +157,10 @@ fn released_links_open_their_pane_and_a_new_link_restores_it() {
         wait_for_pane(&mut tab, pane);
     }
     assert_seen(&mut tab, "#panel tr", "#434");
+    tab.open(&format!("{url}#where=f:read&zoom=2.4000s..2.5000s&op=507&anomaly=2&pane=log-pane"));
+    assert_eq!(tab.eval("document.getElementById('picture').dataset.range"), "2.4s..2.5s");
+    assert_seen(&mut tab, "#log-rows div", "first missed");
+    tab.open(&format!("{url}#op=434&values=k2"));
     tab.eval("location.hash = 'diagnosis'");
     wait_for_pane(&mut tab, "cause");
 

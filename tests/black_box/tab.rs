@@ -71,6 +71,12 @@ impl Tab {
         }
     }
 
+    pub(super) fn reload(&mut self) {
+        self.eval("window.isOld = true");
+        self.call("Page.reload", &json!({}));
+        self.wait("!window.isOld");
+    }
+
     #[track_caller]
     pub(super) fn eval(&mut self, expression: &str) -> Value {
         self.wait("true");

@@ -111,7 +111,9 @@ fn a_violation_without_faults_names_a_promise_and_shortens_the_wait_for_recovery
     let Some(example) = system("recovery_timeout = '10m'", definitions) else { return };
     let output = example.run("run --schedule schedule").exits(10);
     assert!(output.stderr.contains("violation seen"), "{}", output.stderr);
-    assert!(output.stdout.contains("--consistency-models durable"), "{}", output.stdout);
+    for advice in ["the earliest anomaly needed no fault", "--consistency-models durable"] {
+        assert!(output.stdout.contains(advice), "{}", output.stdout);
+    }
 
     let summary = example.json("show", 0);
     assert!(kinds(&summary).contains(&"recovery-cut-short"), "{summary:#}");

@@ -37,6 +37,15 @@ pub(super) struct Counterexample {
     reasons: Vec<String>,
 }
 
+/// Returns the table and the reasons of each counterexample.
+pub(super) fn sections(all: &[Counterexample], entries: &[&dyn Entry], context: &Context) -> Vec<Markup> {
+    let is_logical = is_logical(entries);
+    // One pass over a long history serves all of them.
+    let ids: HashSet<u64> = all.iter().flat_map(|each| &each.operations).copied().collect();
+    let cited = Vec::from_iter(entries.iter().copied().filter(|op| ids.contains(&op.facts().id)));
+    all.iter().enumerate().map(|(at, each)| each.section(&cited, context, is_logical, at == 0)).collect()
+}
+
 impl Counterexample {
     pub(crate) fn of_failing(failing: &Failing, history: &History) -> Self {
         let others = failing.core.iter().filter(|id| !failing.operations.contains(id));
@@ -62,7 +71,8 @@ impl Counterexample {
         Some(Self { open: open.clone(), ..Self::new(&title, sentence, counterexample.clone(), explanation) })
     }
 
-    pub fn section(&self, entries: &[&dyn Entry], context: &Context) -> Markup {
+    /// Only the counterexample of the headline is also drawn.
+    fn section(&self, entries: &[&dyn Entry], context: &Context, is_logical: bool, is_first: bool) -> Markup {
         let ids: HashSet<u64> = self.operations.iter().copied().collect();
         let mut rows: Vec<&dyn Entry> =
             entries.iter().copied().filter(|op| ids.contains(&op.facts().id)).collect();
@@ -71,18 +81,19 @@ impl Counterexample {
         rows.retain(|op| self.operations.first() == Some(&op.facts().id));
         rows.extend(last);
         let excerpts = self.excerpts(&rows, TABLE_CHARS);
-        let is_logical = is_logical(entries);
         html! {
-            section #proof {
-                h2 { "Counterexample: " (cell(&self.title)) }
+            h2 { "Counterexample: " (cell(&self.title)) }
+            @if is_first {
                 noscript { (self.draw(&rows, &context.bands)) }
-                table {
-                    thead { tr { @for name in COLUMNS { th { (name) } } } }
-                    tbody { @for &op in &rows { (self.row(op, &excerpts, context, is_logical)) } }
-                }
-                (markup::omitted(ids.len(), rows.len()))
-                (markup::items(&self.reasons, self.reasons.len()))
+            } @else {
+                (markup::note(&self.sentence))
             }
+            table {
+                thead { tr { @for name in COLUMNS { th { (name) } } } }
+                tbody { @for &op in &rows { (self.row(op, &excerpts, context, is_logical)) } }
+            }
+            (markup::omitted(ids.len(), rows.len()))
+            (markup::items(&self.reasons, self.reasons.len()))
         }
     }
 

@@ -19,27 +19,18 @@ const BOX_X: f64 = 48.0;
 const ARROW_X: f64 = 84.0;
 const REASON_X: f64 = 180.0;
 
-/// Returns the anomaly that the headline names, and the others, each folded.
-pub(super) fn section(first: &Anomaly, others: &[Anomaly], origins: &Origins) -> Markup {
-    html! {
-        section #proof {
-            h2 { "Counterexample: " (cell(&first.kind)) }
-            (draw_cycle(first, origins))
-        }
-        @if !others.is_empty() { h2 { "More anomalies" } }
-        @for examples in others.chunk_by(|one, other| one.kind == other.kind) {
-            details {
-                summary { (cell(&examples[0].kind)) }
-                @for anomaly in examples { (draw_cycle(anomaly, origins)) }
-            }
-        }
-    }
+/// Returns the drawing of each anomaly.
+pub(super) fn sections(anomalies: &[Anomaly], origins: &Origins) -> Vec<Markup> {
+    let section = |anomaly: &Anomaly| {
+        html! { h2 { "Counterexample: " (cell(&anomaly.kind)) } (draw_cycle(anomaly, origins)) }
+    };
+    anomalies.iter().map(section).collect()
 }
 
 fn draw_cycle(anomaly: &Anomaly, origins: &Origins) -> Markup {
     let mut column = Column { shapes: Vec::new(), y: 2.0 };
     for (at, txn) in anomaly.transactions.iter().enumerate().take(TRANSACTIONS_MAX) {
-        column.transaction(txn, origins.describe(txn.id), at == 0);
+        column.transaction(txn, &title(txn, origins), at == 0);
         match anomaly.cycle.get(at) {
             Some(edge) => column.edge(edge, at + 1 == anomaly.cycle.len()),
             None => column.y += 10.0,
@@ -50,8 +41,32 @@ fn draw_cycle(anomaly: &Anomaly, origins: &Origins) -> Markup {
     html! {
         (markup::note(&sentence))
         div.wide tabindex="0" { (svg::drawing(column.y + 4.0, &sentence, &cycle)) }
+        (list_cycle(anomaly, origins))
         (markup::omitted(anomaly.transactions.len(), TRANSACTIONS_MAX))
     }
+}
+
+/// Returns the cycle as text that wraps, which replaces the drawing on a narrow screen.
+fn list_cycle(anomaly: &Anomaly, origins: &Origins) -> Markup {
+    html! {
+        ol.steps {
+            @for (at, txn) in anomaly.transactions.iter().enumerate().take(TRANSACTIONS_MAX) {
+                li {
+                    p.step {
+                        b { (cell(&title(txn, origins))) } br; (markup::sentence(&txn.operations.join(" ")))
+                    }
+                    @if let Some(edge) = anomaly.cycle.get(at) {
+                        @let arrow = if at + 1 == anomaly.cycle.len() { "↺ " } else { "↓ " };
+                        p { b { (arrow) (edge.kind) } " " (markup::sentence(&edge.reason)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn title(txn: &Participant, origins: &Origins) -> String {
+    Vec::from_iter(std::iter::once(txn.title()).chain(origins.describe(txn.id))).join(", ")
 }
 
 struct Column {
@@ -61,14 +76,13 @@ struct Column {
 }
 
 impl Column {
-    fn transaction(&mut self, txn: &Participant, origin: Option<String>, is_first: bool) {
+    fn transaction(&mut self, txn: &Participant, title: &str, is_first: bool) {
         let lines = wrap(&txn.operations.join(" "));
         let height = (lines.len() + 1) as f64 * LINE_HEIGHT + 10.0;
         self.shapes.push(html! {
             rect.txn.shows[is_first] x=(BOX_X) y=(self.y) width=(WIDTH - BOX_X - 2.0) height=(height) rx="6" {}
         });
-        let title = Vec::from_iter(std::iter::once(txn.title()).chain(origin)).join(", ");
-        self.text(BOX_X + 12.0, "name", &[head(&title, LINE_CHARS)]);
+        self.text(BOX_X + 12.0, "name", &[head(title, LINE_CHARS)]);
         self.text(BOX_X + 12.0, "", &lines);
         self.y += 10.0;
     }

@@ -1,12 +1,10 @@
-//! The diagnosis of a failure, as one screen of text and as the first section of the page.
+//! The diagnosis of a failure, as one screen of text. `cause` has it for the page.
 
-use maud::{Markup, html};
 use ordeal_base::text::head;
-use ordeal_history::display::{counted, moment, printable, shell_word};
-use ordeal_results::artifacts::{Diagnosis, Effect, Incident, LogLine, RareLine, RunCounts, RunDir};
+use ordeal_history::display::{moment, printable, shell_word};
+use ordeal_results::artifacts::{Diagnosis, Incident, LogLine, RareLine, RunCounts, RunDir};
 use ordeal_results::verdict::log_templates;
 
-use super::markup::{self, cell, sentence};
 use super::unsynced;
 
 /// The characters of a log line that are shown.
@@ -109,105 +107,12 @@ pub(super) fn logs_command(diagnosis: &Diagnosis, run: &RunDir, name: &str) -> S
     format!("{command} --around {}.{:03}s --window {window_s}s", middle_ms / 1_000, middle_ms % 1_000)
 }
 
-/// Returns three columns, whose entries lead to their place in the log pane.
-pub(super) fn section(diagnosis: &Diagnosis) -> Markup {
-    let data_title = diagnosis.effect.map_or("The data".to_owned(), |it| format!("The data: {it}"));
-    let summary = html! {
-        @if effect(diagnosis).is_some() { p { (sentence(&printable(&diagnosis.sentence))) } }
-    };
-    let has_times = diagnosis.rare_lines.iter().all(|rare| rare.line.at_ns.is_some());
-    let logs_title = if has_times { "In the logs" } else { "In the logs (no times were recorded)" };
-    let columns = [
-        (data_title, summary, data_items(diagnosis)),
-        (format!("Until {}", moment(diagnosis.until_ns)), Markup::default(), event_items(diagnosis)),
-        (logs_title.to_owned(), Markup::default(), log_items(diagnosis)),
-    ];
-    html! {
-        section #diagnosis {
-            @for (title, summary, items) in columns {
-                @if !markup::is_empty(&summary) || !markup::is_empty(&items) {
-                    div { h2 { (title) } (summary) ul { (items) } }
-                }
-            }
-        }
-    }
-}
-
-fn data_items(diagnosis: &Diagnosis) -> Markup {
-    // Unless the replicas disagree, the other final reads only repeat the first, so they are folded away.
-    let mut shown = Vec::new();
-    let mut repeated = Vec::new();
-    let mut has_final_read = false;
-    for observation in &diagnosis.observations {
-        let item = timed_item(observation.at_ns, &observation.role, &observation.text);
-        let is_final = observation.role == "final read";
-        if is_final && has_final_read && diagnosis.effect != Some(Effect::Divergent) {
-            repeated.push(item);
-        } else {
-            shown.push(item);
-        }
-        has_final_read |= is_final;
-    }
-    html! {
-        @for item in &shown { (item) }
-        @if !repeated.is_empty() {
-            li {
-                details {
-                    summary { (counted(repeated.len(), "more final read")) }
-                    ul { @for item in &repeated { (item) } }
-                }
-            }
-        }
-        @for (label, text) in data_rows(diagnosis) {
-            @if label == "anomalies" { li.dim { (label) ": " (sentence(&text)) } }
-        }
-    }
-}
-
-fn event_items(diagnosis: &Diagnosis) -> Markup {
-    html! {
-        @for incident in &diagnosis.incidents {
-            @let mark = if diagnosis.is_suspect(incident) { " (suspect)" } else { "" };
-            (timed_item(incident.at_ns, &moment(incident.at_ns), &format!("{}{mark}", incident.text)))
-        }
-        @if let Some(text) = omitted(diagnosis) { li.dim { (text) } }
-        @for loss in &diagnosis.unsynced {
-            @for line in unsynced::lines(loss) {
-                (timed_item(loss.at_ns, &moment(loss.at_ns), &format!("{}: {line}", unsynced::LABEL)))
-            }
-        }
-        @for stall in &diagnosis.stalls {
-            (timed_item(stall.at_ns, &moment(stall.at_ns), &format!("stalled {}", stall.text())))
-        }
-    }
-}
-
-fn log_items(diagnosis: &Diagnosis) -> Markup {
-    html! {
-        @for (index, clue) in diagnosis.rare_lines.iter().enumerate() {
-            @let time = clue.line.at_ns.map(moment).unwrap_or_default();
-            @let label = format!("{time} {}", clue.line.node.as_deref().unwrap_or_default());
-            @let text = format!("{} ({})", message(&clue.line), reasons(clue));
-            li { a href="#log-pane" data-log-rare=(index) { (labelled(label.trim(), &text)) } }
-        }
-    }
-}
-
-/// Returns an item that leads to a time in the log pane.
-fn timed_item(at_ns: u64, label: &str, text: &str) -> Markup {
-    html! { li { a href="#log-pane" data-log-at=(at_ns / 1_000) { (labelled(label, text)) } } }
-}
-
-fn labelled(label: &str, text: &str) -> Markup {
-    html! { b { (cell(label)) } " " (sentence(&printable(text))) }
-}
-
-fn effect(diagnosis: &Diagnosis) -> Option<String> {
+pub(super) fn effect(diagnosis: &Diagnosis) -> Option<String> {
     let parts = diagnosis.effect.map(|it| it.to_string()).into_iter().chain([diagnosis.sentence.clone()]);
     Some(Vec::from_iter(parts.filter(|part| !part.is_empty())).join(": ")).filter(|text| !text.is_empty())
 }
 
-fn omitted(diagnosis: &Diagnosis) -> Option<String> {
+pub(super) fn omitted(diagnosis: &Diagnosis) -> Option<String> {
     (diagnosis.incidents_omitted > 0)
         .then(|| format!("and {} less important events", diagnosis.incidents_omitted))
 }
@@ -217,7 +122,7 @@ fn shortened(line: &LogLine) -> String {
     LogLine { text: message(line), ..line.clone() }.to_string()
 }
 
-fn message(line: &LogLine) -> String {
+pub(super) fn message(line: &LogLine) -> String {
     let text = if line.node.is_some() { log_templates::message(&line.text) } else { &line.text };
     head(&cut_long_words(&text.replace('\t', " ")), MESSAGE_CHARS)
 }
@@ -257,7 +162,7 @@ fn lead(clue: &RareLine) -> String {
 }
 
 /// Says how often the kind of a log line occurs, and why it was chosen.
-fn reasons(clue: &RareLine) -> String {
+pub(super) fn reasons(clue: &RareLine) -> String {
     if let Some(repeats) = clue.repeats {
         return format!("{repeats}× before any fault, another node 1×");
     }

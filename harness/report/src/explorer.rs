@@ -17,7 +17,7 @@ pub(super) const VALUES: PreEscaped<&str> = PreEscaped(include_str!("frames/valu
 pub(super) const TABLE: PreEscaped<&str> = PreEscaped(include_str!("frames/table.html"));
 const MESSAGES: PreEscaped<&str> = PreEscaped(include_str!("frames/messages.html"));
 const TABS: PreEscaped<&str> = PreEscaped(include_str!("frames/tabs.html"));
-const LOGS: PreEscaped<&str> = PreEscaped(include_str!("logs/frame.html"));
+const LOGS: PreEscaped<&str> = PreEscaped(include_str!("frames/logs.html"));
 const CONTROLS: PreEscaped<&str> = PreEscaped(include_str!("timeline/controls.html"));
 const TIMELINE: PreEscaped<&str> = PreEscaped(include_str!("timeline/frame.html"));
 
@@ -43,7 +43,6 @@ impl Explorer {
     /// Returns the rest of a page.
     pub fn section(&self, data: &TimelineData<'_>) -> Markup {
         let has_history = !data.entries.is_empty();
-        let has_state = has_history || self.messages.is_some();
         let timeline = html! {
             @if has_history {
                 section #picture hidden {
@@ -55,12 +54,9 @@ impl Explorer {
         };
 
         // Each module comes with the data that it reads.
-        let mut modules: Vec<&[Module]> = Vec::new();
+        let mut modules: Vec<&[Module]> = vec![script::STATE, script::EVIDENCE];
         if self.log_data.is_some() {
             modules.push(script::LOGS);
-        }
-        if has_state {
-            modules.push(script::STATE);
         }
         if self.messages.is_some() {
             modules.push(script::MESSAGES);
@@ -72,7 +68,7 @@ impl Explorer {
             (self.warnings.alerts())
             (frame(&timeline, &self.panes(has_history)))
             @if let Some(log_data) = &self.log_data { (log_data) }
-            @if has_state { (markup::data(DATA_ID, &data.json())) }
+            (markup::data(DATA_ID, &data.json()))
             @if let Some(messages) = &self.messages { (markup::data("message-data", messages)) }
             (script::element(&modules))
         }

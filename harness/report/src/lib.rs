@@ -1,6 +1,6 @@
 //! Reports: a summary for the terminal ([`text`], with `scope`), and `report.html`, a single file that needs no network.
 //!
-//! `page` assembles the HTML from sections. `diagnosis`, `counterexample` and `cycle` explain a failure, and `run`,
+//! `page` assembles the HTML from sections. `cause`, `counterexample` and `cycle` explain a failure, and `run`,
 //! `availability`, `diagnostics` and `stopped` describe a run, with the command in `repeat`. `explorer` lays out the timeline and the panes, which
 //! the modules in `script/` draw from the data that `timeline`, `lanes`, `leaders`, `logs` and `messages` embed. `live` has
 //! those views for a run in progress, and `compare` sets two runs side by side.
@@ -14,6 +14,7 @@
 mod assertions;
 mod availability;
 pub mod bands;
+mod cause;
 pub mod compare;
 mod counterexample;
 mod cycle;

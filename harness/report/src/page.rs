@@ -23,7 +23,7 @@ use super::markup::{self, Text};
 /// The tag that identifies a file as one of our reports.
 pub const GENERATOR: &str = "<meta name=\"generator\" content=\"ordeal\">";
 /// The tag of the current format. `ordeal serve` draws a stored report again if it lacks the tag.
-pub const PAGE_VERSION: &str = "<meta name=\"ordeal-page\" content=\"3\">";
+pub const PAGE_VERSION: &str = "<meta name=\"ordeal-page\" content=\"4\">";
 /// The length limit of the name in the title of a window.
 const NAME_CHARS: usize = 240;
 

@@ -16,6 +16,15 @@ const OPEN: &str = "To repeat it: <code>";
 const CLOSE: &str = "</code>";
 const NIGHT_OPEN: &str = "<p id=night>";
 const REPLAY: &str = "ordeal replay ";
+/// Says why the failure of a canary is no finding.
+pub const CANARY: &str = "This is the night's canary: the system was weakened on purpose, and must fail.";
+
+/// The night that a run belongs to.
+pub struct NightLink {
+    /// The address of the night's page.
+    pub address: String,
+    pub is_canary: bool,
+}
 
 /// Returns the command that replays the run in `dir`.
 #[must_use]
@@ -24,15 +33,18 @@ pub fn command(dir: &Path) -> String {
     format!("{REPLAY}{}", shell_word(&dir.display().to_string()))
 }
 
-/// Replaces the link from a page to the night that kept it, or removes it.
+/// Replaces the link from a page to the night that ran it, or removes it.
 #[must_use]
-pub fn with_night(page: &str, address: Option<&str>) -> String {
+pub fn with_night(page: &str, night: Option<&NightLink>) -> String {
     let Some((header, rest)) = page.split_once("</header>") else { return page.to_owned() };
     let old = rest.strip_prefix(NIGHT_OPEN).and_then(|rest| rest.split_once("</p>"));
     let mut link = String::new();
-    if let Some(address) = address {
-        let anchor = html! { a href=(Text(address)) { "← The night that found this" } };
-        link = format!("{NIGHT_OPEN}{}</p>", anchor.into_string());
+    if let Some(NightLink { address, is_canary }) = night {
+        let content = html! {
+            @if *is_canary { mark { (CANARY) } " " }
+            a href=(Text(address)) { "← The night of this run" }
+        };
+        link = format!("{NIGHT_OPEN}{}</p>", content.into_string());
     }
     format!("{header}</header>{link}{}", old.map_or(rest, |(_, rest)| rest))
 }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use ordeal_lab::LabKind;
-use ordeal_plan::seconds;
+use ordeal_plan::{ReadLevel, seconds};
 use ordeal_results::artifacts::{Coverage, Event, FaultSpan, FaultTable, RunResult};
 
 use super::markup::{self, cell};
@@ -27,9 +27,8 @@ pub(super) fn settings(run: &RunResult) -> Markup {
             let clients = settings.clients;
             let time = seconds(settings.time_ms);
             let mut load = format!("{clients} clients, {time}, workload {}", settings.workload);
-            let has_reads =
-                run.workload.as_ref().is_none_or(|record| record.histories.iter().any(|it| it.key_value));
-            if !dir.is_routed() && has_reads {
+            // A system that takes no `--read-level` has the default here, however it reads.
+            if settings.read_level != ReadLevel::Linearizable {
                 load += &format!(", {} reads", settings.read_level);
             }
             (load, repeat::command(dir.path()))
@@ -65,7 +64,6 @@ pub(super) fn metrics(run: &RunResult) -> Markup {
         ("per second", format!("{:.0}", summary.ok_per_s)),
         ("latency p50", format!("{:.1} ms", summary.latency_ms.p50)),
         ("latency p99", format!("{:.1} ms", summary.latency_ms.p99)),
-        ("longest outage", seconds(summary.gap_longest_ms)),
         ("final recovery", summary.recovery_ms.map_or("not measured".to_owned(), seconds)),
         ("keys", summary.keys.to_string()),
         ("to check", seconds(summary.check_ms)),
@@ -76,6 +74,7 @@ pub(super) fn metrics(run: &RunResult) -> Markup {
     html! {
         h2 { "Metrics" }
         (markup::numbers(numbers))
+        (markup::numbers(outages(run)))
         @if let Some(results) = &run.maelstrom {
             @let rows = results.rows().into_iter().map(|(label, value)| [label.to_owned(), value]);
             (markup::table(&["Maelstrom's metric", "value"], rows))
@@ -94,12 +93,7 @@ pub(super) fn coverage(coverage: &Coverage) -> Markup {
         ("operations a second after backing off", coverage.lowest_rate),
     ];
     let counts = counts.into_iter().filter_map(|(label, count)| Some((label, count?.to_string())));
-    let times = [
-        ("median failover", coverage.failover_ms),
-        ("longest write outage", coverage.write_outage_ms),
-        ("longest read outage", coverage.read_outage_ms),
-    ];
-    let times = times.into_iter().filter_map(|(label, ms)| Some((label, format!("{} ms", ms?))));
+    let failover = coverage.failover_ms.map(|ms| ("median failover", seconds(ms)));
     let goals = coverage.reached.iter().map(|(name, count)| [name.clone(), count.to_string()]);
     let episodes = coverage.episodes.iter().map(|it| {
         let result = if it.reached { "reached" } else { it.missing.as_deref().unwrap_or_default() };
@@ -109,7 +103,7 @@ pub(super) fn coverage(coverage: &Coverage) -> Markup {
     let damaged = coverage.damaged_files.iter().map(|(class, count)| [class.clone(), count.to_string()]);
     html! {
         h2 { "Coverage" }
-        (markup::numbers(counts.chain(times)))
+        (markup::numbers(counts.chain(failover)))
         @if let [header, rows @ ..] = &coverage.by_role.grid()[..] && !rows.is_empty() {
             (markup::table(header, rows))
             (markup::note(FaultTable::LEGEND))
@@ -157,4 +151,18 @@ pub(super) fn faults(spans: &[FaultSpan], events: &[Event]) -> Markup {
         (markup::foldable("Injected and verified", spans.len(), &injected))
         (markup::foldable("Abandoned", missed.len(), &markup::items(&missed, missed.len())))
     }
+}
+
+/// Returns the longest times without a success. Reads may go on while writes fail, so these differ.
+fn outages(run: &RunResult) -> Vec<(&'static str, String)> {
+    let mut outages = vec![("longest time without any success", seconds(run.summary.gap_longest_ms))];
+    if let Some(coverage) = &run.coverage {
+        if let Some(ms) = coverage.write_outage_ms {
+            outages.push(("longest outage of writes alone", seconds(ms)));
+        }
+        if let Some(ms) = coverage.read_outage_ms {
+            outages.push(("longest outage of reads alone", seconds(ms)));
+        }
+    }
+    outages
 }

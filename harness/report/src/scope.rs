@@ -156,7 +156,7 @@ fn next_step(run: &RunResult, coverage: &Coverage, episodes: &Episodes) -> &'sta
     } else if episodes.missed.iter().any(had_no_turn) {
         "try --time auto, which gives every episode a turn, and then `ordeal nightly`"
     } else if !counts_states && coverage.assertions.is_empty() {
-        "count rare states, such as compactions (docs/rare-states.md), and run `ordeal nightly`"
+        "count rare states, such as compactions (docs/faults.md#rare-states), and run `ordeal nightly`"
     } else {
         "`ordeal nightly` tries other seeds, faults and settings"
     }

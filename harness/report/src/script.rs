@@ -15,12 +15,22 @@ macro_rules! modules {
     ($($name:literal),*) => { &[$(($name, include_str!(concat!("script/", $name)))),*] };
 }
 
-/// The modules of every page.
-const COMMON: &[Module] = modules!["dom.js", "panes.js"];
-pub(super) const LOGS: &[Module] = &[("logs", include_str!("logs/pane.js"))];
-/// The history and the selection, which the modules below need.
-pub(super) const STATE: &[Module] =
-    modules!["history.js", "filter-syntax.js", "filter.js", "state.js", "address.js"];
+/// The data, the state of the view with its address, and the panes. All other modules need them.
+pub(super) const STATE: &[Module] = modules![
+    "dom.js",
+    "history.js",
+    "log.js",
+    "filter-syntax.js",
+    "filter.js",
+    "range.js",
+    "state.js",
+    "moves.js",
+    "panes.js",
+    "address.js"
+];
+/// The links of the Cause, and the choice among the counterexamples.
+pub(super) const EVIDENCE: &[Module] = modules!["links.js", "proof.js"];
+pub(super) const LOGS: &[Module] = modules!["log-pane.js"];
 /// The views of the operations that also work while a run is in progress.
 pub(super) const VIEWS: &[Module] =
     modules!["filter-bar.js", "chart.js", "series.js", "plots.js", "errors.js", "values.js", "table.js"];
@@ -41,7 +51,7 @@ pub(super) const TIMELINE: &[Module] = &[(
 /// Returns a script that runs the modules in order, and defines no globals.
 pub(super) fn element(groups: &[&[Module]]) -> Markup {
     let mut code = String::from("\n(() => {\n'use strict';\nconst modules = {};\n");
-    for (name, text) in COMMON.iter().chain(groups.iter().copied().flatten()) {
+    for (name, text) in groups.iter().copied().flatten() {
         let _ = writeln!(code, "modules[\"./{name}\"] = (() => {{");
         let mut exports = Vec::new();
         for line in text.lines() {

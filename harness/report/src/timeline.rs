@@ -29,6 +29,10 @@ pub(super) struct TimelineData<'a> {
     pub entries: Vec<&'a dyn Entry>,
     pub context: Context,
     pub counterexamples: Vec<Counterexample>,
+    /// The number of anomalies that were found, if it may exceed that of the counterexamples.
+    pub anomalies_count: usize,
+    /// The ids of further operations that the page links to, and that a sample must therefore keep.
+    pub observed: Vec<u64>,
     /// Linearization points, by operation id.
     pub points: HashMap<u64, u64>,
     pub leaders: Vec<Leadership>,
@@ -70,7 +74,8 @@ impl<'a> TimelineData<'a> {
     pub fn json(&self) -> impl Serialize {
         let highlighted: HashSet<u64> =
             self.counterexamples.iter().flat_map(|each| &each.operations).copied().collect();
-        let Sample { entries, weights } = Sample::of(&self.entries, &highlighted, self.focus_ns());
+        let kept = highlighted.iter().chain(&self.observed).copied().collect();
+        let Sample { entries, weights } = Sample::of(&self.entries, &kept, self.focus_ns());
         let Context { bands, names, origins } = &self.context;
         let table = Table::new(&entries, &self.entries, names);
         let base = table.rows.first().map_or(0, |first| first.invoked_ns);
@@ -115,6 +120,7 @@ impl<'a> TimelineData<'a> {
                 .collect(),
             node_lanes: &self.nodes,
             failing: &self.counterexamples,
+            anomalies_count: self.anomalies_count.max(self.counterexamples.len()),
         }
     }
 
@@ -212,6 +218,7 @@ struct Data<'a> {
     marks: Vec<Value>,
     node_lanes: &'a [NodeLane],
     failing: &'a [Counterexample],
+    anomalies_count: usize,
 }
 
 #[derive(Default, Serialize)]

@@ -84,6 +84,9 @@ impl Comparison {
             }
         }
         comparison.settings.retain(|_, [one, other]| one != other);
+        if sides.iter().all(|side| !side.is_failover_set) {
+            comparison.settings.remove("failover");
+        }
         if let Some(side) = sides.iter().find(|side| side.history.is_none()) {
             comparison.warnings.push(format!("{} has no history to compare", side.name()));
         } else if let [Some(one), Some(other)] = sides.each_ref().map(|side| side.history.as_ref()) {

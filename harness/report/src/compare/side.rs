@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::bail;
 use ordeal_history::display::Status;
@@ -20,6 +21,8 @@ pub struct Side {
     pub(super) outcome: RunOutcome,
     pub(super) operations: Operations,
     pub(super) settings: BTreeMap<String, String>,
+    /// Whether its failover time was set. Otherwise `settings` has the one that the run measured, if any.
+    pub(super) is_failover_set: bool,
     /// The number of faults of each kind.
     pub(super) faults: BTreeMap<String, usize>,
     pub(super) history: Option<Listing>,
@@ -39,6 +42,7 @@ impl Side {
             outcome: result.outcome(),
             operations: result.summary.operations,
             settings: settings(&result),
+            is_failover_set: is_failover_set(&result),
             faults: faults.collect(),
             history: run.history().exists().then(|| Listing::of_run(run)).transpose()?,
             has_times: true,
@@ -76,6 +80,7 @@ impl Side {
             outcome: jepsen_outcome(test.verdict().as_deref()),
             operations,
             settings: test.settings(),
+            is_failover_set: false,
             faults,
             history: has_history.then_some(Listing::Rows(history.timeline.rows)),
             has_times: history.has_times,
@@ -113,6 +118,14 @@ fn result(run: &RunDir) -> anyhow::Result<RunResult> {
             bail!("run {} has no verdict\nhint: `ordeal list` shows the runs that have one", run.name())
         }
     }
+}
+
+/// A run that was given no failover time writes the one that it measured into its schedule, for its replays.
+fn is_failover_set(result: &RunResult) -> bool {
+    let options = result.dir.read_options().unwrap_or_default();
+    let measured_ms = result.coverage.as_ref().and_then(|coverage| coverage.failover_ms);
+    let measured = measured_ms.map(|ms| options.speed().to_node(Duration::from_millis(ms)));
+    options.failover.is_some() && options.failover != measured
 }
 
 /// Returns the settings by the names that they have in the run's schedule.

@@ -1,4 +1,4 @@
-//! Selects operations, as in `f:cas outcome:fail node:n2` (docs/inspecting.md).
+//! Selects operations, as in `f:cas outcome:fail node:n2` (docs/verdicts.md).
 //!
 //! An operation must match every term, and a term matches if one of its conditions does. `script/filter.js` does the same
 //! on the page, and a test compares the two on random filters.

@@ -17,6 +17,7 @@ use ordeal_results::verdict::{Concluded, histories};
 use super::sections::{drawings, guarantees, key_value_timeline};
 use super::{Heading, HeadingStyle};
 use crate::bands::Band;
+use crate::cause::CausePane;
 use crate::counterexample::Counterexample;
 use crate::explorer::{Explorer, pane};
 use crate::leaders::Leadership;
@@ -24,7 +25,7 @@ use crate::listing::entries;
 use crate::messages::Messages;
 use crate::timeline::{Mark, TimelineData};
 use crate::warnings::Warnings;
-use crate::{assertions, availability, diagnosis, lanes, logs, messages, run, stopped};
+use crate::{assertions, availability, lanes, logs, messages, run, stopped};
 
 /// Returns the report of a run. Coverage and consistency models are read from the run's directory.
 #[must_use]
@@ -62,13 +63,14 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     // What went wrong.
     let mut explorer = Explorer { warnings: Warnings::of_run(&result, filter), ..Explorer::default() };
     let diagnosis = filtered_diagnosis(&result, filter);
+    let cause = diagnosis.as_ref().map(|diagnosis| CausePane::new(diagnosis, &logs::nodes(dir, &names)));
     explorer.cause = html! {
         @if let Some(coverage) = coverage { (assertions::failures(coverage)) }
-        @if let Some(diagnosis) = &diagnosis { (diagnosis::section(diagnosis)) }
+        @if let Some(cause) = &cause { (cause.section()) }
     };
 
     // The logs.
-    explorer.log_data = logs::data(dir, &names, diagnosis.as_ref(), filter);
+    explorer.log_data = logs::data(dir, &names, cause.as_ref(), filter);
     if is_routed {
         sections.push(messages::logs(dir, summary.settings.nodes));
     }
@@ -84,6 +86,8 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     };
     let clients = summary.settings.clients;
     let mut data = drawn.timeline(of, &summary.anomalies);
+    data.anomalies_count = summary.anomalies_count;
+    data.observed = observed(&result);
     data.leaders = Leadership::of_run(dir, &named_events);
     data.nodes = lanes::of_run(dir, &names, &of.events, &mut data.leaders, lanes_focus_ns);
     data.marks = Mark::of_run(dir, &names);
@@ -150,11 +154,11 @@ impl DrawnHistory {
         }
 
         // Read any other from its file, since `of.history` may have only times and outcomes.
-        let cited: &[u64] = match result.summary.anomalies.first() {
-            Some(anomaly) => &anomaly.operations,
-            None => &[],
-        };
-        DrawnHistory { rows: Some(deciding.rows_citing(cited).unwrap_or_default()), isolation }
+        let mut cited = observed(result);
+        if let Some(anomaly) = result.summary.anomalies.first() {
+            cited.extend(&anomaly.operations);
+        }
+        DrawnHistory { rows: Some(deciding.rows_citing(&cited).unwrap_or_default()), isolation }
     }
 
     /// Returns whether the checker's report has a verdict for each key that is drawn. That is trivially true of
@@ -175,6 +179,12 @@ impl DrawnHistory {
         let counterexamples = anomalies.iter().map(Counterexample::of_record).collect();
         TimelineData { entries, counterexamples, ..TimelineData::default() }
     }
+}
+
+/// Returns the ids of the operations that the Cause names.
+fn observed(result: &RunResult) -> Vec<u64> {
+    let observations = result.diagnosis.iter().flat_map(|diagnosis| &diagnosis.observations);
+    observations.map(|observation| observation.operation).collect()
 }
 
 /// Returns whether a history is both recorded and checked as key-value operations.

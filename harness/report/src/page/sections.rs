@@ -11,9 +11,9 @@ use crate::counterexample::Counterexample;
 use crate::explorer::Explorer;
 use crate::listing::entries;
 use crate::timeline::TimelineData;
-use crate::{cycle, markup, timeline};
+use crate::{counterexample, cycle, markup, timeline};
 
-/// The most anomalies that a key-value timeline can step through. Each adds a counterexample to the page's size.
+/// The most anomalies that a timeline can step through. Each adds a counterexample to the page's size.
 const ANOMALIES_MAX: usize = 50;
 
 /// Returns the operations, counterexamples and linearization points of a history that was checked key by key.
@@ -30,12 +30,13 @@ pub(super) fn key_value_timeline<'a>(
     TimelineData {
         entries: entries(&history.operations),
         counterexamples,
+        anomalies_count: report.anomalies.len().max(anomalies.len()),
         points: timeline::linearization_points(report, history),
         ..TimelineData::default()
     }
 }
 
-/// Returns the counterexample and the views of the history.
+/// Returns the counterexamples and the views of the history.
 ///
 /// An isolation anomaly is drawn as a cycle of dependencies, and any other counterexample is listed. Without either,
 /// a note names the anomalies that the isolation level allows, if any were found.
@@ -46,12 +47,14 @@ pub(super) fn drawings(
 ) -> Markup {
     let mut note = Markup::default();
     if let Some(isolation) = isolation
-        && let [first, others @ ..] = isolation.anomalies.as_slice()
+        && !isolation.anomalies.is_empty()
     {
         data.counterexamples = isolation.anomalies.iter().map(Counterexample::of_anomaly).collect();
-        explorer.proof = cycle::section(first, others, &data.context.origins);
-    } else if let Some(first) = data.counterexamples.first() {
-        explorer.proof = first.section(&data.entries, &data.context);
+        explorer.proof = proof(&cycle::sections(&isolation.anomalies, &data.context.origins));
+    } else if !data.counterexamples.is_empty() {
+        data.counterexamples.truncate(ANOMALIES_MAX);
+        explorer.proof =
+            proof(&counterexample::sections(&data.counterexamples, &data.entries, &data.context));
     } else if let Some(isolation) = isolation
         && !isolation.allowed.is_empty()
     {
@@ -95,6 +98,13 @@ pub(super) fn guarantees(
             (markup::note(&format!("The stalest read: {worst}.")))
         }
         (markup::foldable("All anomalies", count, &markup::items(&sentences, count)))
+    }
+}
+
+/// Returns the content of the Counterexample pane. `script/proof.js` shows one of its sections at a time.
+fn proof(sections: &[Markup]) -> Markup {
+    html! {
+        div #proof { @for content in sections { section { (content) } } }
     }
 }
 

@@ -1,52 +1,120 @@
-// Keeps the state in the fragment of the page's address, so that a link shows the same moment:
-// `#where=f:cas&zoom=12.5s..13s&op=57&anomaly=2&by=node&sort=-took&values=k7&pane=log-pane`.
-// A fragment without `=` is an anchor, such as `#log-pane`.
+// Keeps the view in the fragment of the page's address, so that a link, a reload and the Back button restore it:
+// `#where=f:cas&zoom=12.5s..13s&op=57&at=12.75s&line=812&logs=faults,n2&pane=log-pane`.
+//
+// A field that has its default is left out, and one that cannot be read gets it. A fragment without `=` is an anchor, such
+// as `#log-pane`, and opens the pane of that element.
 
-import { durations } from "./filter-syntax.js";
-import { firstId, openId, openPane } from "./panes.js";
-import { emit, on, setFilter, state } from "./state.js";
+import { duration, durations } from "./filter-syntax.js";
+import { log } from "./log.js";
+import { firstId, paneOf, showTimeline } from "./panes.js";
+import { clipped, whole } from "./range.js";
+import { DEFAULTS, on, state, update, view } from "./state.js";
+
+/** @import { Range } from "./range.js" */
+/** @import { View } from "./state.js" */
+/**
+ * @template T
+ * @typedef {{ write: (value: T) => string, read: (text: string) => T | undefined }} Format
+ */
 
 /** Browsers limit how often a page may change its address, and a drag changes the zoom in every frame. */
 const DELAY_MS = 150;
 
+/** @type {Format<string>} */
+const TEXT = { write: (text) => text, read: (text) => text };
+/** @type {Format<boolean>} */
+const FLAG = { write: () => "yes", read: (text) => text === "yes" };
+/** @type {Format<number>} */
+const NUMBER = { write: String, read: (text) => (/^-?\d+(\.\d+)?$/.test(text) ? Number(text) : undefined) };
+/** @type {Format<string[]>} */
+const NAMES = {
+  write: (names) => names.map((name) => name.replaceAll("%", "%25").replaceAll(",", "%2C") || "%").join(),
+  read: (text) => text.split(",").filter(Boolean).map((name) => name.replace(/^%$/, "").replaceAll("%2C", ",").replaceAll("%25", "%")),
+};
+/** @type {Format<number>} */
+const TIME = { write: (ns) => state.history.exact(ns), read: readTime };
+/** @type {Format<number>} */
+const LINE = { write: (line) => String(log.positions[line] + 1), read: (text) => log.lineFrom(Number(text) - 1) };
+
+/** @type {{ [Name in keyof View]: Format<NonNullable<View[Name]>> }} */
+const FORMATS = {
+  where: TEXT,
+  zoom: { write: (range) => range.map(TIME.write).join(".."), read: readRange },
+  op: NUMBER,
+  anomaly: ordinal(() => state.history.culprits.length),
+  plain: FLAG,
+  at: TIME,
+  lane: NUMBER,
+  line: LINE,
+  top: LINE,
+  logs: NAMES,
+  search: TEXT,
+  only: FLAG,
+  detached: FLAG,
+  by: TEXT,
+  sort: TEXT,
+  page: ordinal(() => Infinity),
+  values: TEXT,
+  reasons: FLAG,
+  hide: NAMES,
+  parties: TEXT,
+  shift: NUMBER,
+  pane: { write: TEXT.write, read: (id) => paneOf(document.getElementById(id)) },
+  share: NUMBER,
+  enlarged: FLAG,
+  theme: { write: TEXT.write, read: (name) => (name === "dark" || name === "light" ? name : undefined) },
+};
+const FIELDS = /** @type {(keyof View)[]} */ (Object.keys(FORMATS));
+
 /** @type {number | undefined} */
 let timer;
 
-function read() {
-  const fields = new URLSearchParams(location.hash.slice(1));
-  const { history } = state;
-  const zoom = durations(fields.get("zoom") ?? "");
-  const base = BigInt(history.data.base);
-  const anomaly = Number(fields.get("anomaly")) - 1;
-  setFilter(fields.get("where") ?? "");
-  state.zoom = zoom && [Math.min(Number(zoom.from - base), history.length), Math.min(Number(zoom.until - base), 2 * history.length)];
-  state.chosen = history.id.indexOf(Number(fields.get("op") ?? NaN));
-  state.anomaly = anomaly in history.culprits ? anomaly : 0;
-  state.options = { by: fields.get("by") ?? "", sort: fields.get("sort") ?? "", values: fields.get("values") ?? "" };
-  if (location.hash.includes("=")) openPane(document.getElementById(fields.get("pane") ?? impliedPane()));
+/**
+ * Makes a change that the Back button undoes.
+ * @param {Partial<View>} changes
+ */
+export function go(changes) {
+  write();
+  const before = addressOf(view);
+  update(changes);
+  if (addressOf(view) !== before) history.pushState(null, "", addressOf(view));
 }
 
-/** Returns the pane of an address that names none: that of the view whose option it sets. */
-function impliedPane() {
-  const { by, sort, values } = state.options;
-  if (sort) return "operations";
-  if (values) return "values";
-  return by ? "plots" : "";
+/** @param {Readonly<View>} wanted */
+export function addressOf(wanted) {
+  const fields = new URLSearchParams();
+  const pane = wanted.pane || firstId();
+  for (const name of FIELDS) {
+    const value = name === "pane" ? pane : wanted[name];
+    const usual = name === "pane" ? impliedPane(wanted) || firstId() : DEFAULTS[name];
+    if (value !== usual) fields.set(name, /** @type {Format<unknown>} */ (FORMATS[name]).write(value ?? ""));
+  }
+  return `#${fields.toString().replaceAll("%3A", ":").replaceAll("%2C", ",")}`;
+}
+
+/**
+ * Returns the view of the current address.
+ * @returns {View}
+ */
+function read() {
+  const fragment = location.hash.slice(1);
+  if (fragment !== "" && !fragment.includes("=")) {
+    const pane = paneOf(document.getElementById(fragment));
+    return pane ? { ...view, pane } : { ...view, enlarged: false };
+  }
+  const fields = new URLSearchParams(fragment);
+  const wanted = { ...DEFAULTS };
+  for (const name of FIELDS) {
+    const text = fields.get(name);
+    if (text !== null) Object.assign(wanted, { [name]: FORMATS[name].read(text) ?? DEFAULTS[name] });
+  }
+  return { ...wanted, pane: wanted.pane || impliedPane(wanted) };
 }
 
 function write() {
-  const { history, zoom, chosen, anomaly } = state;
-  const fields = {
-    where: state.query.trim(),
-    zoom: zoom ? history.interval(...zoom) : "",
-    op: chosen >= 0 ? String(history.id[chosen]) : "",
-    anomaly: anomaly > 0 ? String(anomaly + 1) : "",
-    ...state.options,
-    pane: openId() === (impliedPane() || firstId()) ? "" : openId(),
-  };
-  const given = new URLSearchParams(Object.entries(fields).filter(([, value]) => value !== ""));
-  const fragment = given.toString().replaceAll("%3A", ":").replaceAll("%2C", ",");
-  if (fragment !== location.hash.slice(1)) window.history.replaceState(null, "", `#${fragment}`);
+  clearTimeout(timer);
+  const address = addressOf(view);
+  if (address !== (location.hash || "#")) history.replaceState(null, "", address);
 }
 
 function writeSoon() {
@@ -54,12 +122,66 @@ function writeSoon() {
   timer = setTimeout(write, DELAY_MS);
 }
 
-read();
-on(["filter", "choice", "view"], writeSoon);
-addEventListener("pane-opened", writeSoon);
+/**
+ * Returns the pane of an address that names none: the one whose option it sets.
+ * @param {Readonly<View>} wanted
+ */
+function impliedPane({ by, sort, values }) {
+  if (sort) return "operations";
+  if (values) return "values";
+  return by ? "plots" : "";
+}
+
+/**
+ * Returns the format of an index below `count()`, which an address counts from 1.
+ * @param {() => number} count
+ * @returns {Format<number>}
+ */
+function ordinal(count) {
+  return {
+    write: (index) => String(index + 1),
+    read: (text) => (/^[1-9]\d*$/.test(text) && Number(text) <= count() ? Number(text) - 1 : undefined),
+  };
+}
+
+/**
+ * Reads a time as a filter has it. The margin of the timeline may also be negative, and may split a logical step.
+ * @param {string} text
+ */
+function readTime(text) {
+  const [, minus, magnitude, fraction = ""] = /^(-?)(.*?)(\.\d+)?$/.exec(text) ?? [];
+  const ns = duration(magnitude ?? "");
+  if (ns === undefined) return undefined;
+  const sign = minus ? -1 : 1;
+  return Number(BigInt(sign) * ns - BigInt(state.history.data.base)) + sign * Number(fraction);
+}
+
+/**
+ * @param {string} text
+ * @returns {Range | undefined}
+ */
+function readRange(text) {
+  const { history } = state;
+  const [from, until] = text.split("..").map(readTime);
+  if (from !== undefined && until !== undefined) {
+    // A range that this page wrote must not be rounded again.
+    const [low, high] = whole(history);
+    const isShowable = from < until && from >= low - history.length / 1e3 && until <= high + history.length / 1e3;
+    return isShowable ? [from, until] : clipped(history, [from, until]);
+  }
+  // One end may be open, as in a filter.
+  const open = durations(text);
+  const base = BigInt(history.data.base);
+  return open && clipped(history, [Number(open.from - base), Number(open.until - base)]);
+}
+
+update(read());
+on(FIELDS, writeSoon);
 addEventListener("hashchange", () => {
-  if (location.hash.length > 1 && !location.hash.includes("=")) return;
-  openPane(document.getElementById(firstId()));
-  read();
-  emit("address");
+  const isTimeline = document.getElementById("picture")?.contains(document.getElementById(location.hash.slice(1)));
+  // The theme is the reader's choice for all views, so the Back button does not undo it.
+  const wanted = read();
+  update({ ...wanted, theme: view.theme || wanted.theme });
+  if (isTimeline) showTimeline();
+  writeSoon();
 });

@@ -4,7 +4,8 @@ import { Chart, LEFT, filteredTimes } from "./chart.js";
 import { button, byId, color, element, grouped, refill } from "./dom.js";
 import { quoted } from "./filter-syntax.js";
 import { OUTCOMES, OUTCOME_COLORS } from "./history.js";
-import { on, state, toggleTerm } from "./state.js";
+import { toggleTerm } from "./moves.js";
+import { on, state, update, view } from "./state.js";
 
 /** @typedef {{ reason: number, ops: number[], counts: number[], nodes: Set<string> }} Group */
 
@@ -12,8 +13,6 @@ const FIRST_ROWS = 6;
 const ROWS_MAX = 100;
 const STRIP_HEIGHT = 18;
 const NODES_MAX = 6;
-
-let rowCount = FIRST_ROWS;
 
 /** Returns the reasons, the most frequent first. */
 function groups() {
@@ -68,7 +67,7 @@ function drawStrip(canvas, group, hasAxis) {
 
 function draw() {
   const all = groups();
-  const shown = all.slice(0, rowCount);
+  const shown = all.slice(0, view.reasons ? ROWS_MAX : FIRST_ROWS);
   const rows = shown.map(row);
   const count = grouped(all.reduce((sum, group) => sum + total(group), 0));
   const summary = all.length === 0 ? "None of the selected operations had an error." : `${count} operations did not succeed.`;
@@ -78,13 +77,8 @@ function draw() {
   rows.forEach((each, index) => drawStrip(/** @type {HTMLElement} */ (each.lastChild), shown[index], index === rows.length - 1));
   const more = `${all.length - shown.length} more reasons`;
   if (shown.length === all.length) return;
-  byId("error-rows").append(rowCount < ROWS_MAX ? button(`show ${more}`, expand) : element("p", "dim", `… and ${more}.`));
+  byId("error-rows").append(view.reasons ? element("p", "dim", `… and ${more}.`) : button(`show ${more}`, () => update({ reasons: true })));
 }
 
-function expand() {
-  rowCount = ROWS_MAX;
-  draw();
-}
-
-on(["filter", "paint"], draw);
+on(["selection", "reasons", "paint"], draw);
 draw();

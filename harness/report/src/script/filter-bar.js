@@ -2,7 +2,8 @@
 
 import { button, byId, grouped, inputById, shortened } from "./dom.js";
 import { quoted } from "./filter-syntax.js";
-import { on, setFilter, state, toggleTerm } from "./state.js";
+import { setFilter, toggleTerm } from "./moves.js";
+import { on, state, view } from "./state.js";
 
 const EXAMPLES_MAX = 6;
 
@@ -10,12 +11,16 @@ const box = inputById("filter");
 const status = byId("filter-status");
 const help = byId("filter-help");
 
+/** The view has the text as it was typed, so this writes to the box only if something else has changed the filter. */
+function showText() {
+  if (box.value !== view.where) box.value = view.where;
+}
+
 function showStatus() {
   const { history, selection, problem } = state;
   const { texts, count } = history.data;
-  if (!problem && box.value !== state.query) box.value = state.query;
   let text = selection.terms.length > 0 ? `${grouped(selection.ops.length)} of ` : "";
-  text += `${grouped(history.total)} operations${history.isSample ? `, a sample of ${grouped(count)}` : ""}`;
+  text += `${grouped(history.total)} ${history.total === 1 ? "operation" : "operations"}${history.isSample ? `, a sample of ${grouped(count)}` : ""}`;
   if (selection.searchesValues && texts.some((each) => each.includes("…"))) text += "; long values are searched as shown";
   status.textContent = problem || text;
   status.className = problem ? "problem" : "dim";
@@ -64,6 +69,8 @@ addEventListener("keydown", (event) => {
   event.stopImmediatePropagation();
   showHelp(false);
 });
-on(["filter"], showStatus);
+on(["where"], showText);
+on(["selection", "problem"], showStatus);
 byId("filter-bar").hidden = false;
+showText();
 showStatus();

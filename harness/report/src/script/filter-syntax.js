@@ -142,7 +142,7 @@ function range(text, number) {
  * Parses a number with a unit into nanoseconds. A whole number without one counts logical steps.
  * @param {string} text
  */
-function duration(text) {
+export function duration(text) {
   const [, whole, fraction = "0", unit] = /^([0-9]{1,20})(?:\.([0-9]{1,9}))?([a-zµ]+)$/.exec(text) ?? [];
   const unitNs = UNITS.get(unit);
   const splitsNanosecond = unit === "ns" && text.includes(".");

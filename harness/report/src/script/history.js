@@ -41,12 +41,15 @@
  * @property {Band[]} bands
  * @property {{ at: number, text: string }[]} marks Crashes, and other failures outside the history.
  * @property {{ title: string, operations: number[] }[]} failing Each with the ids of its operations, the culprit first.
+ * @property {number} anomaliesCount The anomalies that were found, which may be more.
  */
 
 /** The values of the column `status`. */
 export const OUTCOMES = ["ok", "failed", "unknown"];
 /** The names of their colours. */
 export const OUTCOME_COLORS = ["ok", "fail", "unknown"];
+/** The operations of a counterexample that get a lane of their own, besides the culprit. */
+const PINNED_MAX = 12;
 
 export class History {
   /** @param {Data} data */
@@ -77,6 +80,22 @@ export class History {
     this.culprits = data.failing.map((part) => this.id.indexOf(part.operations[0]));
     /** @type {Map<string, Int32Array>} */
     this.orders = new Map();
+    const cited = new Set(data.failing.flatMap((part) => part.operations));
+    /** @type {Map<number, number>} */
+    const opOfId = new Map();
+    this.id.forEach((id, op) => cited.has(id) && opOfId.set(id, op));
+    /** The operations of each counterexample, in order. */
+    this.proofs = data.failing.map((part) => [...new Set(part.operations)].flatMap((id) => opOfId.get(id) ?? []));
+    for (const proof of this.proofs) proof.sort((one, other) => one - other);
+  }
+
+  /**
+   * Returns the culprit and the last operations of a counterexample.
+   * @param {number} anomaly
+   */
+  pinned(anomaly) {
+    const proof = this.proofs[anomaly] ?? [];
+    return proof.filter((op, place) => op === this.culprits[anomaly] || place >= proof.length - PINNED_MAX);
   }
 
   /**
@@ -186,6 +205,31 @@ export class History {
   }
 
   /**
+   * Rounds a time to the power of ten below `precision`, so that `exact` needs few digits for it.
+   * @param {number} ns
+   * @param {number} precision
+   */
+  rounded(ns, precision) {
+    if (this.data.isLogical && precision < 1) return Math.round(ns * 1e3) / 1e3;
+    const unit = 10 ** Math.max(0, Math.floor(Math.log10(precision)));
+    const offset = Number(BigInt(this.data.base) % BigInt(unit));
+    return Math.round((ns + offset) / unit) * unit - offset;
+  }
+
+  /**
+   * Formats a time for an address, with all its digits.
+   * @param {number} ns
+   */
+  exact(ns) {
+    const digits = this.data.isLogical ? 3 : 9;
+    const scale = this.data.isLogical ? 1_000 : 1;
+    const scaled = BigInt(this.data.base) * BigInt(scale) + BigInt(Math.round(ns * scale));
+    const text = String(scaled < 0n ? -scaled : scaled).padStart(digits + 1, "0");
+    const fraction = `.${text.slice(-digits)}`.replace(/\.?0*$/, "");
+    return `${scaled < 0n ? "-" : ""}${text.slice(0, -digits)}${fraction}${this.data.isLogical ? "" : "s"}`;
+  }
+
+  /**
    * Formats an interval as a filter has it, with no more digits than it needs.
    * @param {number} from
    * @param {number} until
@@ -203,7 +247,9 @@ export class History {
    * @param {number} pixels
    */
   ticks(from, until, pixels) {
-    const step = Math.max(1, roundUp((until - from) / Math.max(2, pixels / (this.base > 1e15 ? 200 : 120))));
+    // Unix times have long labels. Others may stand closer on a narrow axis, so that it has more than one.
+    const distance = this.base > 1e15 ? 200 : Math.min(120, Math.max(pixels / 4, 8 * this.moment(until, 4).length));
+    const step = Math.max(1, roundUp((until - from) / Math.max(2, pixels / distance)));
     const digits = Math.min(9, Math.max(0, 9 - Math.floor(Math.log10(step))));
     const offset = Number(BigInt(this.data.base) % BigInt(step));
     const ticks = [];

@@ -1,4 +1,5 @@
 // Follows a run in progress: asks the server for its latest state, and loads the report once it has ended.
+// A night moves or deletes its runs. The server then has no update, and answers the page itself with the run's new place.
 
 import { byId, element, embedded, grouped } from "./dom.js";
 import { setHistory, state } from "./state.js";
@@ -11,6 +12,9 @@ const PAUSE_MIN_MS = 1_000;
 const PAUSE_FACTOR = 10;
 /** One slow update on a busy machine must not freeze the page. */
 const PAUSE_MAX_MS = 15_000;
+/** The run has ended, and its night has yet to keep or delete it. */
+const NO_CONTENT = 204;
+const NOT_FOUND = 404;
 
 /** @param {Progress} progress */
 function show({ isRunning, phase, faults, log }) {
@@ -36,10 +40,15 @@ async function poll() {
   const begin = performance.now();
   try {
     const response = await fetch("?update");
-    const { progress, history } = /** @type {{ progress: Progress, history: Data }} */ (await response.json());
-    if (!progress.isRunning) return location.reload();
-    setHistory(history);
-    show(progress);
+    if (response.status === NOT_FOUND) return location.reload();
+    if (response.status === NO_CONTENT) {
+      byId("live-faults").textContent = "The run has ended, and waits for its night.";
+    } else {
+      const { progress, history } = /** @type {{ progress: Progress, history: Data }} */ (await response.json());
+      if (!progress.isRunning) return location.reload();
+      setHistory(history);
+      show(progress);
+    }
   } catch {
     byId("live-faults").textContent = "No update could be read. Trying again.";
   }

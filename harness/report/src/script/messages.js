@@ -2,7 +2,7 @@
 // downwards. Messages come in bursts, so each gets a row of its own instead of a position proportional to its time.
 
 import { button, byId, embedded, firstWhere, grouped, inputById, refill, shortened, toggle } from "./dom.js";
-import { on, state, subject } from "./state.js";
+import { on, state, subject, update, view } from "./state.js";
 
 /**
  * `messages.rs` describes the fields. Times count from the start of the run.
@@ -21,12 +21,42 @@ const [heartbeats, related] = ["hide-heartbeats", "only-related"].map(inputById)
 const sent = new Float64Array(log.sent);
 for (let message = 1; message < sent.length; message++) sent[message] += sent[message - 1];
 const kinds = [...Map.groupBy(log.kind, (kind) => kind)].sort((one, other) => other[1].length - one[1].length);
-const hidden = new Set(log.heartbeats);
+const heartbeatNames = log.heartbeats.map((kind) => log.texts[kind]);
 /** @type {number[]} */
 let shown = [];
-/** The time that is followed, and how many rows the reader has paged away from it. */
-let focus = log.around ?? (subject() >= 0 ? state.history.at[subject()] : 0) + state.history.base;
-let offset = 0;
+
+/** Returns the time that the diagram shows. */
+function followedTime() {
+  const { history, focus } = state;
+  if (focus !== undefined) return focus + history.base;
+  return log.around ?? (subject() >= 0 ? history.at[subject()] : 0) + history.base;
+}
+
+/**
+ * Returns the first row of the diagram if it is not paged, which may lie outside the messages.
+ * @param {number} time
+ */
+function unpagedRow(time) {
+  return firstWhere(shown.length, (index) => sent[shown[index]] >= time) - ROWS_BEFORE;
+}
+
+/** @param {number} row */
+function existing(row) {
+  return Math.max(0, Math.min(row, shown.length - ROWS));
+}
+
+function hiddenKinds() {
+  return view.hide ?? heartbeatNames;
+}
+
+/**
+ * @param {string[]} names
+ * @param {boolean} isHidden
+ */
+function setHidden(names, isHidden) {
+  const others = hiddenKinds().filter((name) => !names.includes(name));
+  update({ hide: isHidden ? [...others, ...names] : others });
+}
 
 /** @param {number} ns */
 function moment(ns) {
@@ -60,27 +90,24 @@ function shape(name, attributes, ...content) {
 
 function filter() {
   const names = parties();
+  const hidden = new Set(kinds.map(([kind]) => kind).filter((kind) => hiddenKinds().includes(log.texts[kind])));
+  related.checked = view.parties === "" ? log.title !== "Packets" && log.around === null : view.parties === "related";
   const wanted = names.map((name) => log.texts.indexOf(name));
   const isWanted = (/** @type {number} */ message) => wanted.includes(log.from[message]) || wanted.includes(log.to[message]);
   shown = [...sent.keys()].filter((message) => !hidden.has(log.kind[message]) && (!related.checked || names.length === 0 || isWanted(message)));
   byId("related-names").textContent = `only those of ${names.join(" and ")}`;
   if (related.parentElement) related.parentElement.hidden = names.length === 0;
-  heartbeats.checked = log.heartbeats.every((kind) => hidden.has(kind));
+  heartbeats.checked = heartbeatNames.every((name) => hiddenKinds().includes(name));
   const toggles = kinds.slice(0, KINDS_MAX).map(([kind, all]) =>
-    toggle(`${log.texts[kind] || "no type"} ${grouped(all.length)}`, !hidden.has(kind), () => {
-      if (!hidden.delete(kind)) hidden.add(kind);
-      filter();
-    }),
+    toggle(`${log.texts[kind] || "no type"} ${grouped(all.length)}`, !hidden.has(kind), () => setHidden([log.texts[kind]], !hidden.has(kind))),
   );
   refill(byId("message-kinds"), ...toggles);
-  draw();
 }
 
 function draw() {
-  const { history, anomaly, chosen } = state;
-  const next = firstWhere(shown.length, (index) => sent[shown[index]] >= focus);
-  const first = Math.max(0, Math.min(next - ROWS_BEFORE + offset, shown.length - ROWS));
-  if (offset !== 0) offset = first - next + ROWS_BEFORE;
+  const { history, chosen } = state;
+  const focus = followedTime();
+  const first = existing(unpagedRow(focus) + (view.shift ?? 0));
   const rows = shown.slice(first, first + ROWS);
   const names = [...new Set(rows.flatMap((message) => [log.from[message], log.to[message]]))];
   // Clients come first, and services last.
@@ -92,7 +119,7 @@ function draw() {
   const x = (/** @type {number} */ name) => LEFT + column * (names.indexOf(name) + 0.5);
   const y = (/** @type {number} */ ns) => TOP + (firstWhere(rows.length, (row) => sent[rows[row]] >= ns) - 0.5) * ROW_HEIGHT;
   const bottom = TOP + rows.length * ROW_HEIGHT;
-  const cited = (history.data.failing[anomaly]?.operations ?? []).slice(0, 20).map((id) => history.id.indexOf(id));
+  const cited = (history.data.failing[view.anomaly]?.operations ?? []).slice(0, 20).map((id) => history.id.indexOf(id));
   const arrows = rows.map((message, row) => {
     const [from, to, top] = [x(log.from[message]), x(log.to[message]), TOP + row * ROW_HEIGHT];
     const isLost = log.delivery[message] === 2;
@@ -117,11 +144,14 @@ function draw() {
   // A fixed height keeps the page still while the timeline moves.
   svg.setAttribute("viewBox", `0 0 ${width} ${TOP + Math.min(ROWS, sent.length) * ROW_HEIGHT + 6}`);
   svg.replaceChildren(...lifelines, shape("line", { class: "around", x1: 0, x2: width, y1: y(focus), y2: y(focus) }), ...arrows);
-  describe(rows);
+  describe(rows, focus);
 }
 
-/** @param {number[]} rows */
-function describe(rows) {
+/**
+ * @param {number[]} rows
+ * @param {number} focus
+ */
+function describe(rows, focus) {
   const { history } = state;
   const isViolation = history.culprits.some((op) => history.at[op] + history.base === focus);
   byId("message-title").textContent = `${log.title} around ${isViolation ? "the violation" : moment(focus)}`;
@@ -139,28 +169,17 @@ function describe(rows) {
 
 /** @param {number} rows */
 function page(rows) {
-  offset += rows;
-  draw();
+  const unpaged = unpagedRow(followedTime());
+  update({ shift: existing(existing(unpaged + (view.shift ?? 0)) + rows) - unpaged });
 }
 
 byId("message-pager").append(button("earlier", () => page(-ROWS)), button("later", () => page(ROWS)));
-heartbeats.addEventListener("change", () => {
-  for (const kind of log.heartbeats) {
-    if (heartbeats.checked) hidden.add(kind);
-    else hidden.delete(kind);
-  }
-  filter();
-});
-related.addEventListener("change", filter);
-addEventListener("timeline-range", (event) => {
-  const time = /** @type {CustomEvent<{ focus?: number }>} */ (event).detail.focus;
-  if (time === undefined) return;
-  [focus, offset] = [time, 0];
-  draw();
-});
-on(["choice", "paint", "address"], filter);
+heartbeats.addEventListener("change", () => setHidden(heartbeatNames, heartbeats.checked));
+related.addEventListener("change", () => update({ parties: related.checked ? "related" : "all" }));
+on(["chosen", "anomaly", "hide", "parties"], filter);
+on(["chosen", "anomaly", "hide", "parties", "focus", "shift", "paint"], draw);
 if (heartbeats.parentElement) heartbeats.parentElement.hidden = log.heartbeats.length === 0;
-related.checked = log.title !== "Packets" && log.around === null;
 byId("messages-tab").textContent = log.title;
 byId("messages").hidden = false;
 filter();
+draw();

@@ -1,33 +1,30 @@
 // The tabs that choose among the panes, and the divider between the panes and the timeline.
 //
 // The panes lie side by side in a strip that shows one of them at a time. None is hidden, so whatever scrolls an element
-// into view also opens its pane: an anchor, the browser's search, or the focus. The tabs follow the strip's position.
+// into view also opens its pane: an anchor, the browser's search, or the focus. The view follows the strip's position.
 
 import { button, byId, element } from "./dom.js";
+import { on, update, view } from "./state.js";
 
 /** The limits of the timeline's share of the height, in percent. */
 const [SHARE_MIN, SHARE_MAX] = [10, 85];
 /** How far an arrow key moves the divider. */
 const STEP_PX = 40;
+/** The space below the content of a pane. */
+const PADDING_PX = 16;
 
 const explorer = byId("explorer");
 const strip = byId("panes");
 const divider = byId("divider");
 const panes = /** @type {HTMLElement[]} */ ([...strip.children]);
 const tabs = panes.map(tabOf);
-/** @type {HTMLElement | undefined} The pane that was opened last. A view shows its pane only once it has started. */
-let opened;
 
+/** A part of the page shows its pane only once it has started. */
 const available = () => panes.filter((pane) => !pane.hidden);
 
 /** @returns {HTMLElement | undefined} */
 function current() {
-  return opened && !opened.hidden ? opened : available()[0];
-}
-
-/** Returns the id of the open pane. */
-export function openId() {
-  return current()?.id ?? "";
+  return available().find((pane) => pane.id === view.pane) ?? available()[0];
 }
 
 /** Returns the id of the pane that a page starts with. */
@@ -36,44 +33,30 @@ export function firstId() {
 }
 
 /**
- * Opens the pane that contains an element, if any does.
+ * Returns the id of the pane that contains an element, if any does.
  * @param {Element | null} inside
  */
-export function openPane(inside) {
-  const pane = panes.find((each) => each.contains(inside));
-  if (!pane) return;
-  const isNew = pane !== opened;
-  opened = pane;
-  align();
-  if (isNew) dispatchEvent(new Event("pane-opened"));
+export function paneOf(inside) {
+  return panes.find((pane) => pane.contains(inside))?.id;
 }
 
 /** @param {number} place Its position among the tabs, from 0. */
 export function focusTab(place) {
   const pane = available()[place];
   if (!pane) return;
-  openPane(pane);
+  update({ pane: pane.id });
   tabs[panes.indexOf(pane)].focus();
-}
-
-/**
- * Lets the panes take the timeline's place, or brings it back.
- * @param {boolean} isEnlarged
- */
-export function enlarge(isEnlarged) {
-  explorer.classList.toggle("enlarged", isEnlarged);
-  byId("enlarge").setAttribute("aria-pressed", String(isEnlarged));
 }
 
 /** Makes sure that the reader sees the timeline. */
 export function showTimeline() {
-  enlarge(false);
+  update({ enlarged: false });
   document.getElementById("picture")?.scrollIntoView({ block: "nearest" });
 }
 
 /** @param {HTMLElement} pane */
 function tabOf(pane) {
-  const tab = button(pane.dataset.tab ?? "", () => openPane(pane));
+  const tab = button(pane.dataset.tab ?? "", () => update({ pane: pane.id }));
   Object.assign(tab, { id: `${pane.id}-tab`, role: "tab" });
   tab.setAttribute("aria-controls", pane.id);
   Object.assign(pane, { role: "tabpanel", tabIndex: 0 });
@@ -109,13 +92,31 @@ function moveAmongTabs(event) {
   event.preventDefault();
 }
 
+/** Asks the layout for the height of the first pane, so that the timeline can have the rest. */
+function claimHeight() {
+  const pane = available()[0];
+  if (!pane?.lastElementChild) return;
+  const bottom = pane.lastElementChild.getBoundingClientRect().bottom + pane.scrollTop;
+  strip.style.setProperty("--wanted", `${Math.ceil(bottom - pane.getBoundingClientRect().top) + PADDING_PX}px`);
+}
+
+function drawDivision() {
+  const { share, enlarged } = view;
+  explorer.classList.toggle("enlarged", enlarged);
+  byId("enlarge").ariaPressed = String(enlarged);
+  explorer.classList.toggle("divided", share !== undefined);
+  explorer.style.setProperty("--share", share === undefined ? null : String(limited(share)));
+  divider.ariaValueNow = String(Math.round(limited(share ?? 50)));
+}
+
+/** @param {number} percent */
+function limited(percent) {
+  return Math.min(Math.max(percent, SHARE_MIN), SHARE_MAX);
+}
+
 /** @param {number} percent */
 function setShare(percent) {
-  const share = Math.min(Math.max(percent, SHARE_MIN), SHARE_MAX);
-  enlarge(false);
-  explorer.classList.add("divided");
-  explorer.style.setProperty("--share", String(share));
-  divider.ariaValueNow = String(Math.round(share));
+  update({ share: Math.round(10 * limited(percent)) / 10, enlarged: false });
 }
 
 /**
@@ -135,12 +136,6 @@ function dragDivider(start) {
   divider.onlostpointercapture = () => (divider.onpointermove = null);
 }
 
-function openAnchor() {
-  const target = document.getElementById(location.hash.slice(1));
-  if (target && document.getElementById("picture")?.contains(target)) showTimeline();
-  openPane(target);
-}
-
 const list = Object.assign(element("div", "", ...tabs), { id: "tabs", role: "tablist", ariaLabel: "views" });
 list.addEventListener("keydown", moveAmongTabs);
 divider.before(list);
@@ -150,19 +145,30 @@ divider.addEventListener("keydown", (event) => {
   event.preventDefault();
   setShare(shareAfter(event.key === "ArrowUp" ? -STEP_PX : STEP_PX));
 });
-byId("enlarge").addEventListener("click", () => enlarge(!explorer.classList.contains("enlarged")));
-strip.addEventListener("focusin", (event) => openPane(/** @type {Element} */ (event.target)));
+byId("enlarge").addEventListener("click", () => update({ enlarged: !view.enlarged }));
+strip.addEventListener("focusin", (event) => {
+  const pane = paneOf(/** @type {Element} */ (event.target));
+  if (pane && pane !== current()?.id) update({ pane });
+});
 strip.addEventListener("scroll", () => {
   const shown = available()[Math.round(strip.scrollLeft / strip.clientWidth)];
-  if (shown && shown !== current()) openPane(shown);
+  if (shown && shown !== current()) update({ pane: shown.id });
 });
-addEventListener("hashchange", openAnchor);
+on(["pane"], () => {
+  align();
+  // The keys must not go to a pane that is out of view, as they would after the Back button.
+  const focused = paneOf(document.activeElement);
+  if (focused && focused !== current()?.id) current()?.focus({ preventScroll: true });
+});
+on(["share", "enlarged"], drawDivision);
+on(["paint"], claimHeight);
 new ResizeObserver(align).observe(strip);
 // The views show their panes later in this script, and a run in progress may gain one.
 const watcher = new MutationObserver((changes) => {
-  if (changes.some(({ target, oldValue }) => /** @type {HTMLElement} */ (target).hidden !== (oldValue !== null))) align();
+  if (changes.every(({ target, oldValue }) => /** @type {HTMLElement} */ (target).hidden === (oldValue !== null))) return;
+  align();
+  claimHeight();
 });
 for (const pane of panes) watcher.observe(pane, { attributeFilter: ["hidden"], attributeOldValue: true });
 byId("tab-bar").hidden = false;
-openAnchor();
 align();

@@ -4,54 +4,67 @@ import { Chart, LEFT, bandKinds, bandsHeight, filteredTimes } from "./chart.js";
 import { button, byId, color, element, grouped, refill, toggle } from "./dom.js";
 import { quoted } from "./filter-syntax.js";
 import { OUTCOMES, roundUp } from "./history.js";
+import { showMoment, toggleTerm } from "./moves.js";
 import { SPLITS, seriesOf } from "./series.js";
-import { emit, on, setOption, state, toggleTerm } from "./state.js";
+import { on, state, update, view } from "./state.js";
 
 /** @import { Series } from "./series.js" */
 /** @typedef {ReturnType<typeof seriesOf>} Plotted */
 
 const TITLE = 40;
-const LATENCY_HEIGHT = 140;
-const RATE_HEIGHT = 100;
+/** The height of the labels of the time axis. */
+const AXIS = 26;
+/** The two plots together get the height that the pane has left, within these limits. */
+const [HEIGHT_MIN, HEIGHT_MAX] = [120, 420];
+const LATENCY_SHARE = 0.58;
+/** The least distance between the labels of two rules. */
+const LABEL_HEIGHT = 14;
 /** Points are snapped to a grid of this many pixels, which bounds their number. */
 const GRID = 3;
 const HINT = "Point at a time for its faults and rates. Click to move the timeline and the logs there.";
 
+const pane = byId("plots");
 const canvas = byId("plot");
 const frame = byId("plot-window");
 /** @type {{ chart: Chart, plotted: Plotted, split: string }} */
 let drawn;
 /** @type {number | undefined} The position at which a drag began. */
 let dragFrom;
+/** The height of the pane when it was drawn. */
+let paneHeight = 0;
 
 function currentSplit() {
-  if (SPLITS.has(state.options.by)) return state.options.by;
+  if (SPLITS.has(view.by)) return view.by;
   return state.history.data.functions.length > 1 ? "f" : "outcome";
 }
 
 function draw() {
   const { history, selection } = state;
   const split = currentSplit();
-  const kinds = bandKinds();
-  const top = 6 + (history.culprits.length + history.data.marks.length > 0 ? 16 : 0);
-  const latencyTop = top + bandsHeight(kinds) + TITLE - 10;
-  const rateTop = latencyTop + LATENCY_HEIGHT + TITLE;
-  const bottom = rateTop + RATE_HEIGHT;
-  const chart = new Chart(canvas, bottom + 26, filteredTimes());
-  const plotted = seriesOf(history, selection, split, filteredTimes());
-  drawn = { chart, plotted, split };
-  chart.shadeFaults(latencyTop, latencyTop + LATENCY_HEIGHT);
-  chart.shadeFaults(rateTop, bottom);
-  chart.axis(latencyTop, bottom);
-  chart.bands(kinds, top);
-  drawLatency(chart, plotted, latencyTop);
-  drawRates(chart, plotted, rateTop);
-  chart.failures(top, bottom);
-  canvas.setAttribute("aria-description", history.data.marks.map((mark) => mark.text).join("; "));
   /** @type {Record<string, boolean>} */
   const hasSeveral = { f: history.data.functions.length > 1, node: history.data.nodes.length > 1 };
   const splits = [...SPLITS].filter(([field]) => field === split || hasSeveral[field] !== false);
-  refill(byId("splits"), ...splits.map(([field, name]) => toggle(`by ${name}`, field === split, () => setOption("by", field))));
+  refill(byId("splits"), ...splits.map(([field, name]) => toggle(`by ${name}`, field === split, () => update({ by: field }))));
+  const kinds = bandKinds();
+  const top = 6 + (history.culprits.length + history.data.marks.length > 0 ? 16 : 0);
+  const latencyTop = top + bandsHeight(kinds) + TITLE - 10;
+  paneHeight = pane.clientHeight;
+  const room = paneHeight - (canvas.parentElement?.offsetTop ?? 0) - latencyTop - TITLE - AXIS;
+  const height = Math.min(Math.max(room, HEIGHT_MIN), HEIGHT_MAX);
+  const latencyHeight = Math.round(height * LATENCY_SHARE);
+  const rateTop = latencyTop + latencyHeight + TITLE;
+  const bottom = latencyTop + TITLE + height;
+  const chart = new Chart(canvas, bottom + AXIS, filteredTimes());
+  const plotted = seriesOf(history, selection, split, filteredTimes());
+  drawn = { chart, plotted, split };
+  chart.shadeFaults(latencyTop, latencyTop + latencyHeight);
+  chart.shadeFaults(rateTop, bottom);
+  chart.axis(latencyTop, bottom);
+  chart.bands(kinds, top);
+  drawLatency(chart, plotted, latencyTop, latencyHeight);
+  drawRates(chart, plotted, rateTop, bottom - rateTop);
+  chart.failures(top, bottom);
+  canvas.setAttribute("aria-description", history.data.marks.map((mark) => mark.text).join("; "));
   tabulate(plotted.series, split);
   showZoom();
 }
@@ -63,8 +76,8 @@ function heading(chart, top, title, legend) {
   chart.text(legend, chart.right, top - 15, { align: "right", room: chart.right - LEFT - 100 });
 }
 
-/** @type {(chart: Chart, plotted: Plotted, top: number) => void} */
-function drawLatency(chart, { series, latencyCount, seriesOfOp }, top) {
+/** @type {(chart: Chart, plotted: Plotted, top: number, height: number) => void} */
+function drawLatency(chart, { series, latencyCount, seriesOfOp }, top, height) {
   const { history, selection } = state;
   const { took } = history.ops;
   const { ops } = selection;
@@ -75,12 +88,13 @@ function drawLatency(chart, { series, latencyCount, seriesOfOp }, top) {
   const low = decadeOf(history.byLatency().find(isPlotted));
   const high = decadeOf(history.byLatency().findLast(isPlotted)) + 1;
   /** @param {number} ns */
-  const y = (ns) => top + LATENCY_HEIGHT * (1 - (Math.log10(Math.max(1, ns)) - low) / (high - low));
+  const y = (ns) => top + height * (1 - (Math.log10(Math.max(1, ns)) - low) / (high - low));
   const which = drawn.split === "outcome" ? "" : " of successes";
   heading(chart, top, "Latency", `dots: operations · solid: median${which} · dashed: 99th percentile`);
-  for (let decade = low; decade <= high; decade++) chart.rule(y(10 ** decade), history.span(10 ** decade));
+  const step = Math.ceil((LABEL_HEIGHT * (high - low)) / height);
+  for (let decade = low; decade <= high; decade += step) chart.rule(y(10 ** decade), history.span(10 ** decade));
   const columns = Math.ceil(chart.width / GRID) + 1;
-  const cells = new Uint8Array(columns * (Math.ceil(LATENCY_HEIGHT / GRID) + 1));
+  const cells = new Uint8Array(columns * (Math.ceil(height / GRID) + 1));
   for (let place = 0; place < ops.length; place++) {
     const op = ops[place];
     if (took[op] < 0) continue;
@@ -95,19 +109,19 @@ function drawLatency(chart, { series, latencyCount, seriesOfOp }, top) {
   });
 }
 
-/** @type {(chart: Chart, plotted: Plotted, top: number) => void} */
-function drawRates(chart, { series, rateCount }, top) {
+/** @type {(chart: Chart, plotted: Plotted, top: number, height: number) => void} */
+function drawRates(chart, { series, rateCount }, top, height) {
   const scale = rateScale();
   const peak = Math.max(1, ...series.flatMap((each) => each.completions.map((counts) => Math.max(...counts)))) * scale;
-  const step = roundUp(peak / 4);
+  const step = roundUp(peak / Math.min(4, Math.floor(height / LABEL_HEIGHT) - 1));
   const ceiling = Math.ceil(peak / step) * step;
   const isByOutcome = drawn.split === "outcome";
   heading(chart, top, "Throughput", `by time of completion${isByOutcome ? "" : " · solid: successes · dashed: errors"}`);
-  for (let tick = 0; tick * step <= ceiling; tick++) chart.rule(top + RATE_HEIGHT * (1 - (tick * step) / ceiling), rateText(tick * step));
+  for (let tick = 0; tick * step <= ceiling; tick++) chart.rule(top + height * (1 - (tick * step) / ceiling), rateText(tick * step));
   for (const each of series) {
     each.completions.forEach((counts, place) => {
       if (!counts.some((count) => count > 0)) return;
-      const ys = [...counts].map((count) => top + RATE_HEIGHT * (1 - (count * scale) / ceiling));
+      const ys = [...counts].map((count) => top + height * (1 - (count * scale) / ceiling));
       chart.line(centers(chart, rateCount), ys, color(each.color), place > 0 && !isByOutcome);
     });
   }
@@ -149,7 +163,7 @@ function showFrame(left, right) {
 
 /** Outlines the part that the timeline shows. */
 function showZoom() {
-  const [from, until] = state.zoom ?? [-Infinity, Infinity];
+  const [from, until] = view.zoom ?? [-Infinity, Infinity];
   showFrame(drawn.chart.x(from), drawn.chart.x(until));
 }
 
@@ -178,12 +192,12 @@ canvas.addEventListener("pointerup", ({ offsetX }) => {
   const [from, until] = [dragFrom ?? offsetX, offsetX].sort((one, other) => one - other).map((x) => drawn.chart.timeAt(x));
   dragFrom = undefined;
   if (drawn.chart.x(until) - drawn.chart.x(from) > 4) return toggleTerm("time", state.history.interval(from, until));
-  state.cursor = until;
-  emit("cursor");
+  showMoment(until);
   showZoom();
 });
-on(["filter", "paint", "address"], draw);
-on(["view"], () => (drawn.split === currentSplit() ? showZoom() : draw()));
-byId("plots").hidden = false;
+on(["selection", "by", "paint"], draw);
+on(["zoom"], showZoom);
+new ResizeObserver(() => paneHeight !== pane.clientHeight && draw()).observe(pane);
+pane.hidden = false;
 byId("plot-readout").textContent = document.getElementById("picture") ? HINT : "";
 draw();

@@ -2,8 +2,9 @@
 
 import { button, byId, element, grouped, refill, scrollWithin, shortened } from "./dom.js";
 import { OUTCOMES } from "./history.js";
+import { showOperation } from "./moves.js";
 import { showTimeline } from "./panes.js";
-import { on, reveal, setOption, state } from "./state.js";
+import { on, state, update, view } from "./state.js";
 
 /** @import { History } from "./history.js" */
 /**
@@ -19,8 +20,6 @@ const CELL_CHARS = 160;
 const table = /** @type {HTMLTableElement} */ (byId("operation-table"));
 /** The selected operations, in the order of the table. */
 let listed = state.selection.ops;
-let listedFor = "";
-let first = 0;
 
 /**
  * Returns the columns that this history has something for.
@@ -62,20 +61,19 @@ function columnsOf(history) {
 }
 
 function sort() {
-  const { history, selection, options } = state;
-  const column = columnsOf(history).find(({ name }) => name === options.sort.replace(/^-/, ""));
+  const { history, selection } = state;
+  const column = columnsOf(history).find(({ name }) => name === view.sort.replace(/^-/, ""));
   listed = column ? history.sorted(column.name, column.rank()).filter((op) => selection.matches[op] === 1) : selection.ops;
-  if (column && options.sort.startsWith("-")) listed.reverse();
-  listedFor = `${options.sort} ${state.query}`;
+  if (column && view.sort.startsWith("-")) listed.reverse();
 }
 
 /** @param {Column} column */
 function headerCell({ name }) {
-  const sorted = state.options.sort || "invoked";
+  const sorted = view.sort || "invoked";
   const direction = sorted === name ? "ascending" : sorted === `-${name}` ? "descending" : "none";
   // The slowest operations are the interesting ones.
   const next = direction === "ascending" || (direction === "none" && name === "latency") ? `-${name}` : name;
-  const cell = element("th", "", button(name, () => setOption("sort", next), "link"));
+  const cell = element("th", "", button(name, () => update({ sort: next }), "link"));
   cell.setAttribute("aria-sort", direction);
   return cell;
 }
@@ -83,12 +81,12 @@ function headerCell({ name }) {
 function draw() {
   const { history, chosen } = state;
   const columns = columnsOf(history);
-  first = Math.max(0, Math.min(first, listed.length - 1));
+  const first = currentPage() * PAGE_ROWS;
   const rows = [...listed.slice(first, first + PAGE_ROWS)].map((op) => {
     const cells = columns.map(({ name, text }) => element("td", name.replaceAll(" ", "-"), shortened(text(op), CELL_CHARS)));
     cells[0].replaceChildren(button(columns[0].text(op), showTimeline, "link"));
     const row = element("tr", `${OUTCOMES[history.ops.status[op]]}${op === chosen ? " chosen" : ""}`, ...cells);
-    row.addEventListener("click", () => reveal(op));
+    row.addEventListener("click", () => showOperation(op));
     return row;
   });
   if (table.tHead) refill(table.tHead, element("tr", "", ...columns.map(headerCell)));
@@ -97,35 +95,35 @@ function draw() {
   byId("table-status").textContent = listed.length > 0 ? range : "No operation matches the filter.";
 }
 
-/** @param {number} row */
-function turnTo(row) {
-  first = Math.floor(Math.max(0, Math.min(row, listed.length - 1)) / PAGE_ROWS) * PAGE_ROWS;
-  draw();
+/** Unless the reader has turned to another, it is the page of the selected operation. */
+function currentPage() {
+  return existing(view.page ?? Math.floor(listed.indexOf(state.chosen) / PAGE_ROWS));
+}
+
+/** @param {number} page */
+function existing(page) {
+  return Math.max(0, Math.min(page, Math.ceil(listed.length / PAGE_ROWS) - 1));
+}
+
+/** @param {number} page */
+function turnTo(page) {
+  update({ page: existing(page) });
 }
 
 function showChosen() {
   scrollWithin(byId("operations"), table.querySelector(".chosen"));
 }
 
-function refresh() {
-  // A history that only grew keeps its page.
-  const isSame = listedFor === `${state.options.sort} ${state.query}`;
-  sort();
-  turnTo(isSame ? first : listed.indexOf(state.chosen));
-}
-
 byId("pager").append(
   button("first", () => turnTo(0)),
-  button("previous", () => turnTo(first - PAGE_ROWS)),
-  button("next", () => turnTo(first + PAGE_ROWS)),
+  button("previous", () => turnTo(currentPage() - 1)),
+  button("next", () => turnTo(currentPage() + 1)),
   button("last", () => turnTo(Infinity)),
 );
-on(["filter"], refresh);
-on(["view", "address"], () => listedFor !== `${state.options.sort} ${state.query}` && refresh());
-on(["choice", "address"], () => {
-  turnTo(listed.includes(state.chosen) ? listed.indexOf(state.chosen) : first);
-  showChosen();
-});
+on(["selection", "sort"], sort);
+on(["selection", "sort", "page", "chosen"], draw);
+on(["op"], showChosen);
 byId("operations").hidden = false;
-refresh();
+sort();
+draw();
 requestAnimationFrame(showChosen);

@@ -5,7 +5,8 @@
 
 import { Chart } from "./chart.js";
 import { byId, color, element, inputById } from "./dom.js";
-import { on, reveal, setOption, state, subject } from "./state.js";
+import { showOperation } from "./moves.js";
+import { on, state, subject, update, view } from "./state.js";
 
 /** @typedef {{ op: number, kind: number, text: string, size: number, level: number }} Point */
 
@@ -20,7 +21,6 @@ const canvas = byId("value-plot");
 const picker = inputById("value-key");
 /** @type {{ x: number, y: number, point: Point }[]} */
 let placed = [];
-let drawnFor = "";
 
 /** Returns the keys that have values, the busiest first. */
 function plottableKeys() {
@@ -33,11 +33,10 @@ function plottableKeys() {
 }
 
 let plottable = plottableKeys();
-let countedIn = state.history;
 
 function currentKey() {
-  const { history, selection, options } = state;
-  const picked = options.values === "" ? -1 : history.data.keys.indexOf(options.values);
+  const { history, selection } = state;
+  const picked = view.values === "" ? -1 : history.data.keys.indexOf(view.values);
   const wanted = [picked, selection.key, ...(subject() >= 0 ? history.keysOf(subject()) : [])];
   return wanted.find((key) => key >= 0 && plottable.includes(key)) ?? plottable[0];
 }
@@ -89,7 +88,6 @@ function draw() {
   const key = currentKey();
   byId("values").hidden = key === undefined;
   if (key === undefined) return;
-  drawnFor = `${key} ${state.chosen}`;
   const all = pointsOf(key);
   const points = all.filter((point) => point.kind !== UPDATE);
   const { scale, label } = assignLevels(points);
@@ -154,7 +152,7 @@ function showPicker(key) {
   if (document.activeElement !== picker) {
     picker.replaceChildren(...names.map((name) => Object.assign(element("option", "", name), { value: name })));
   }
-  picker.value = keys[key];
+  if (picker.value !== keys[key]) picker.value = keys[key];
   if (picker.parentElement) picker.parentElement.hidden = keys[key] === "";
 }
 
@@ -179,15 +177,9 @@ canvas.addEventListener("pointermove", (event) => {
 });
 canvas.addEventListener("click", (event) => {
   const point = pointAt(event);
-  if (point) reveal(point.op);
+  if (point) showOperation(point.op);
 });
-picker.addEventListener("change", () => setOption("values", picker.value));
-on(["filter"], () => {
-  if (countedIn !== state.history) [plottable, countedIn] = [plottableKeys(), state.history];
-  // A key in the filter takes over from one that was picked.
-  if (state.selection.key >= 0) state.options.values = "";
-  draw();
-});
-on(["choice", "view"], () => drawnFor !== `${currentKey()} ${state.chosen}` && draw());
-on(["paint", "address"], draw);
+picker.addEventListener("change", () => update({ values: picker.value }));
+on(["history"], () => (plottable = plottableKeys()));
+on(["selection", "chosen", "anomaly", "values", "paint"], draw);
 draw();

@@ -8,10 +8,10 @@ const keyButton = document.querySelector("[data-do=key]");
 
 function updatePanel() {
   const content = [];
-  const op = view.hovered >= 0 ? view.hovered : state.chosen;
-  if (view.band) content.push(describeBand(view.band));
+  const op = layout.hovered >= 0 ? layout.hovered : state.chosen;
+  if (layout.band) content.push(describeBand(layout.band));
   else if (op >= 0) content.push(describeOperation(op));
-  if (view.part >= 0) content.push(...describePart(failing[view.part]));
+  if (failing.length > 0) content.push(...describePart(failing[view.anomaly]));
   if (content.length === 0) content.push(element("p", "dim", PANEL_HINT));
   refill(panel, ...content);
   scrollWithin(panel, panel.querySelector(".details, .shows"));
@@ -27,14 +27,14 @@ function describeBand(band) {
   return element("div", "details", element("h3", "", name), element("p", "dim", `From ${moment(band.from)} to ${until}.`));
 }
 function describePart(part) {
-  const count = failing.length > 1 ? ` (${view.part + 1} of ${failing.length})` : "";
+  const count = source.anomaliesCount > 1 ? ` (${view.anomaly + 1} of ${countText()})` : "";
   const content = [element("h3", "problem", part.title + count)];
   // The sentence of the first one is the headline of the page.
-  if (view.part > 0) content.push(element("p", "sentence", part.sentence));
+  if (view.anomaly > 0) content.push(element("p", "sentence", part.sentence));
   const list = element("ul", "few");
   const tint = tints(part);
-  for (const op of pinned) {
-    const item = button("", () => choose(op));
+  for (const op of history.pinned(view.anomaly)) {
+    const item = button("", () => showOperation(op));
     const mark = element("i", "tint");
     mark.style.background = tint.get(valueOf(op));
     const isFree = part.open.includes(id[op]) ? ", whether or not it took effect" : "";
@@ -66,50 +66,33 @@ function describeOperation(op) {
   if (columns.point[op] >= 0) row("linearized at", moment(at[op] + columns.point[op], 6));
   row("node", term("node", history.node(op)));
   row("faults", history.faultsOf(op).join(", "));
-  return element("div", "details", element("h3", "", view.hovered >= 0 ? "Under the pointer" : "Selected"), table);
+  return element("div", "details", element("h3", "", layout.hovered >= 0 ? "Under the pointer" : "Selected"), table);
 }
 
-function choose(op) {
-  setChosen(op);
-  const middle = (at[op] + end[op]) / 2;
-  // It must be wide enough to be seen.
-  const half = Math.min(view.until - view.from, Math.max(100 * (end[op] - at[op]), length / 100)) / 2;
-  if (middle < view.from || middle > view.until || 2 * half < view.until - view.from) setRange(middle - half, middle + half);
-  const row = rowOf(op) * view.lane;
-  if (row < view.scroll || row + view.lane > view.scroll + view.height - top()) scrollTo(row - (view.height - top()) / 2);
-  announce(at[op]);
-  updatePanel();
-  redraw();
+function zoom(factor, px = (layout.width + LEFT) / 2) {
+  const middle = timeAt(px);
+  zoomTo(middle - (middle - layout.from) * factor, middle + (layout.until - middle) * factor);
 }
+function pan(part) {
+  const by = (layout.until - layout.from) * part;
+  zoomTo(layout.from + by, layout.until + by);
+}
+const laneAt = (px) => (scrollMax() === 0 ? undefined : Math.round((100 * Math.min(Math.max(px, 0), scrollMax())) / layout.lane) / 100);
+const scrollTo = (px) => update({ lane: laneAt(px) });
+// By default the range and the lanes follow the selection. These fields keep them where they are.
+const stayInPlace = () => ({ zoom: state.range, lane: laneAt(layout.scroll) });
+
 // Selects the next or the previous operation of the filter.
 function findNext(by) {
   const { ops } = state.selection;
   if (ops.length === 0) return;
   const place = ops.indexOf(state.chosen);
-  choose(ops[((place < 0 ? firstAfter(ops, view.from - 1) : place + by) + ops.length) % ops.length]);
+  showOperation(ops[((place < 0 ? firstAfter(ops, layout.from - 1) : place + by) + ops.length) % ops.length]);
 }
 const box = document.getElementById("filter");
 box.addEventListener("keydown", (event) => {
   if (event.key === "Enter") findNext(event.shiftKey ? -1 : 1);
   if (event.key === "Escape") box.blur();
-});
-// The view moves only if the filter asks for another time, or leaves nothing in it.
-let filteredTimes = String(state.selection.times);
-on(["filter"], () => {
-  const { ops, times } = state.selection;
-  clientLanes = filteredLanes();
-  pin(pinned);
-  if (filteredTimes !== String(times)) setRange(Math.max(times?.[0] ?? -Infinity, -marginNs()), Math.min(times?.[1] ?? Infinity, length + marginNs()));
-  else if (ops.length > 0 && !ops.some((op) => end[op] >= view.from && at[op] <= view.until)) zoomToOperations([ops[0], ops.at(-1)]);
-  filteredTimes = String(times);
-  updatePanel();
-  redraw();
-});
-on(["reveal"], () => choose(state.chosen));
-on(["cursor"], () => {
-  const half = Math.min(view.until - view.from, length / 20) / 2;
-  setRange(state.cursor - half, state.cursor + half, false);
-  announce((view.cursor = state.cursor));
 });
 
 // The wheel scrolls over the lane names, and zooms elsewhere. A page that scrolls keeps it until the timeline is clicked.
@@ -118,22 +101,22 @@ canvas.addEventListener("wheel", (event) => {
   if (doesPageScroll && document.activeElement !== canvas && !event.ctrlKey && !event.shiftKey) return;
   event.preventDefault();
   const isOverNames = event.offsetX < LEFT;
-  if (isOverNames || event.altKey) return scrollTo(view.scroll + event.deltaY);
+  if (isOverNames || event.altKey) return scrollTo(layout.scroll + event.deltaY);
   if (event.shiftKey || Math.abs(event.deltaX) > Math.abs(event.deltaY)) return pan((event.deltaX || event.deltaY) / 1000);
   zoom(Math.exp(Math.min(Math.max(event.deltaY, -300), 300) * 0.0022), event.offsetX);
 }, { passive: false });
 let drag;
 canvas.addEventListener("pointerdown", (event) => {
   canvas.setPointerCapture(event.pointerId);
-  drag = { x: event.offsetX, y: event.offsetY, from: view.from, until: view.until, scroll: view.scroll, moved: false };
+  drag = { x: event.offsetX, y: event.offsetY, from: layout.from, until: layout.until, scroll: layout.scroll, moved: false };
 });
 canvas.addEventListener("pointermove", (event) => {
   if (!drag) {
     const op = operationAt(event.offsetX, event.offsetY);
     const band = bandAt(event.offsetX, event.offsetY);
-    if (op !== view.hovered || band?.from !== view.band?.from || band?.name !== view.band?.name) {
-      view.hovered = op;
-      view.band = band;
+    if (op !== layout.hovered || band?.from !== layout.band?.from || band?.name !== layout.band?.name) {
+      layout.hovered = op;
+      layout.band = band;
       canvas.style.cursor = op >= 0 ? "pointer" : "grab";
       updatePanel();
       redraw();
@@ -142,24 +125,23 @@ canvas.addEventListener("pointermove", (event) => {
   }
   const [dx, dy] = [event.offsetX - drag.x, event.offsetY - drag.y];
   drag.moved ||= Math.abs(dx) + Math.abs(dy) > 4;
-  const by = (dx / (view.width - LEFT)) * (drag.until - drag.from);
-  setRange(drag.from - by, drag.until - by);
+  const by = (dx / (layout.width - LEFT)) * (drag.until - drag.from);
+  zoomTo(drag.from - by, drag.until - by);
   scrollTo(drag.scroll - dy);
 });
 canvas.addEventListener("pointerup", (event) => {
   if (drag && !drag.moved) {
-    setChosen(operationAt(event.offsetX, event.offsetY));
-    if (event.offsetX >= LEFT) announce((view.cursor = timeAt(event.offsetX)));
-    updatePanel();
-    redraw();
+    const time = history.rounded(timeAt(event.offsetX), (layout.until - layout.from) / 1e4);
+    const op = id[operationAt(event.offsetX, event.offsetY)];
+    update({ ...stayInPlace(), op, at: event.offsetX >= LEFT ? time : undefined });
   }
   drag = undefined;
-  pan(0); // updates the rows of faults
+  arrangeTimes();
 });
 canvas.addEventListener("pointerleave", () => {
-  if (view.hovered >= 0 || view.band) {
-    view.hovered = -1;
-    view.band = undefined;
+  if (layout.hovered >= 0 || layout.band) {
+    layout.hovered = -1;
+    layout.band = undefined;
     updatePanel();
     redraw();
   }
@@ -167,68 +149,36 @@ canvas.addEventListener("pointerleave", () => {
 canvas.addEventListener("dblclick", (event) => zoom(0.4, event.offsetX));
 const moveMap = (event) => {
   if (event.buttons !== 1) return;
-  const middle = ((event.offsetX - LEFT) / (view.width - LEFT)) * length;
-  setRange(middle - (view.until - view.from) / 2, middle + (view.until - view.from) / 2);
+  const middle = ((event.offsetX - LEFT) / (layout.width - LEFT)) * length;
+  zoomTo(middle - (layout.until - layout.from) / 2, middle + (layout.until - layout.from) / 2);
 };
 map.addEventListener("pointerdown", moveMap);
 map.addEventListener("pointermove", moveMap);
 
-addEventListener("log-cursor", ({ detail }) => {
-  view.cursor = detail - history.base;
-  const half = Math.max(view.until - view.from, 5e8) / 2;
-  if (view.cursor < view.from || view.cursor > view.until) setRange(view.cursor - half, view.cursor + half, false);
-  figure.dataset.cursor = detail;
-  redraw();
-});
-
-function setTheme(theme) {
-  document.documentElement.dataset.theme = theme;
-  emit("paint");
-}
-on(["paint"], () => {
-  readColors();
-  fit();
-  updatePanel();
-  redraw();
-});
-const isDark = () => document.documentElement.dataset.theme === "dark" ||
-  (!document.documentElement.dataset.theme && matchMedia("(prefers-color-scheme: dark)").matches);
+const isDark = () => (view.theme ? view.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches);
 function showHelp(isShown) {
   helpBox.hidden = !isShown;
   helpButton.setAttribute("aria-expanded", String(isShown));
 }
 const actions = {
-  failing: () => showPart(Math.max(view.part, 0)),
-  next: () => showPart(view.part + 1),
-  previous: () => showPart(view.part - 1),
+  failing: () => showAnomaly(view.anomaly),
+  next: () => showAnomaly(view.anomaly + 1),
+  previous: () => showAnomaly(view.anomaly - 1),
   in: () => zoom(0.6),
   out: () => zoom(1 / 0.6),
-  whole: () => whole(),
+  whole: () => zoomTo(-marginNs(), length + marginNs()),
   key: () => subjectKeys().length > 0 && toggleTerm("key", subjectKeys().join()),
-  theme: () => setTheme(isDark() ? "light" : "dark"),
+  theme: () => update({ theme: isDark() ? "light" : "dark" }),
   help: () => showHelp(helpBox.hidden),
 };
 for (const each of document.querySelectorAll("[data-do]")) each.addEventListener("click", () => actions[each.dataset.do]());
 
-// Fault names in tables link to their bands.
-function zoomToBand(band) {
-  const margin = Math.max((bandUntil(band) - band.from) / 2, 2e8);
-  setRange(band.from - margin, bandUntil(band) + margin);
-}
-addEventListener("click", (event) => {
-  const band = bands.find(({ index }) => String(index) === event.target.dataset?.band);
-  if (!band) return;
-  event.preventDefault();
-  zoomToBand(band);
-  showTimeline();
-});
-
 const keys = {
   ArrowLeft: () => pan(-0.15), ArrowRight: () => pan(0.15),
-  ArrowUp: () => scrollTo(view.scroll - view.lane), ArrowDown: () => scrollTo(view.scroll + view.lane),
+  ArrowUp: () => scrollTo(layout.scroll - layout.lane), ArrowDown: () => scrollTo(layout.scroll + layout.lane),
   "+": actions.in, "=": actions.in, "-": actions.out, "0": actions.whole,
-  Home: () => setRange(-marginNs(), view.until - view.from - marginNs()),
-  End: () => setRange(length + marginNs() - (view.until - view.from), length + marginNs()),
+  Home: () => zoomTo(-marginNs(), layout.until - layout.from - marginNs()),
+  End: () => zoomTo(length + marginNs() - (layout.until - layout.from), length + marginNs()),
   n: actions.next, p: actions.previous, g: actions.failing, k: actions.key, t: actions.theme, "?": actions.help,
   ".": () => findNext(1), ",": () => findNext(-1),
   "/": () => { showTimeline(); box.focus(); },
@@ -236,11 +186,7 @@ const keys = {
 };
 for (let digit = 1; digit <= 9; digit++) keys[digit] = () => focusTab(digit - 1);
 function clearSelection() {
-  view.focus = false;
-  setChosen(-1);
-  pin([]);
-  updatePanel();
-  redraw();
+  update({ ...stayInPlace(), op: undefined, at: undefined, plain: failing.length > 0 });
 }
 addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || !keys[event.key] || event.target.matches("input, select")) return;

@@ -2,8 +2,11 @@
 
 import { button, element, refill, scrollWithin } from "./dom.js";
 import { quoted } from "./filter-syntax.js";
+import { showAnomaly, showOperation, toggleTerm, zoomTo } from "./moves.js";
 import { focusTab, showTimeline } from "./panes.js";
-import { emit, hasTerm, on, setChosen, state, subject, toggleTerm } from "./state.js";
+import { countText } from "./proof.js";
+import { MARGIN, ofOperations } from "./range.js";
+import { hasTerm, on, state, subject, update, view } from "./state.js";
 
 const { history } = state;
 const { data: source, ops: columns, total, at, end, id, length } = history;
@@ -19,14 +22,9 @@ function filteredLanes() {
 }
 
 // The counterexamples, with column indices instead of operation ids.
-const cited = new Set(source.failing.flatMap((part) => part.operations));
-const placeOf = new Map();
-id.forEach((each, op) => cited.has(each) && placeOf.set(each, op));
-const failing = source.failing.map((part) => {
-  const ops = [...new Set(part.operations)].map((id) => placeOf.get(id)).filter((op) => op !== undefined);
-  ops.sort((one, other) => one - other);
-  const shows = placeOf.get(part.operations[0]);
-  return { ...part, ops, shows, keys: new Set(ops.flatMap((op) => history.keysOf(op))) };
+const failing = source.failing.map((part, anomaly) => {
+  const ops = history.proofs[anomaly];
+  return { ...part, ops, shows: history.culprits[anomaly], keys: new Set(ops.flatMap((op) => history.keysOf(op))) };
 });
 
 const byRow = (one, other) => one.isFault - other.isFault || one.kind.localeCompare(other.kind);

@@ -2,6 +2,9 @@
 
 const MAP = 30;
 const MAP_GAP = 4;
+// The width that is enough for the label of an operation, and the least that it takes.
+const LABEL_ROOM = 200;
+const LABEL_MIN = 104;
 const FONT = "12px system-ui, sans-serif";
 let colors = {};
 let density;
@@ -20,47 +23,48 @@ function draw() {
   pen.font = FONT;
   pen.textBaseline = "middle";
   pen.fillStyle = colors.card;
-  pen.fillRect(0, 0, view.width, view.height);
+  pen.fillRect(0, 0, layout.width, layout.height);
   pen.save();
   pen.beginPath();
-  pen.rect(LEFT, 0, view.width - LEFT, view.height);
+  pen.rect(LEFT, 0, layout.width - LEFT, layout.height);
   pen.clip();
   drawTicks(pen);
   drawShades(pen);
   pen.save();
   pen.beginPath();
-  pen.rect(LEFT, top() - 2, view.width - LEFT, view.height);
+  pen.rect(LEFT, top() - 2, layout.width - LEFT, layout.height);
   pen.clip();
-  const first = Math.max(0, Math.floor(view.scroll / view.lane));
-  const until = Math.min(lanes.length, Math.ceil((view.scroll + view.height - top()) / view.lane));
+  const first = Math.max(0, Math.floor(layout.scroll / layout.lane));
+  const until = Math.min(lanes.length, Math.ceil((layout.scroll + layout.height - top()) / layout.lane));
   for (let row = first; row < until; row++) drawLane(pen, row);
   drawPart(pen);
   drawChosen(pen);
   pen.restore();
   drawHeads(pen);
-  source.nodeLanes.forEach((node, row) => drawNode(pen, node, nodesTop() + row * view.row));
+  source.nodeLanes.forEach((node, row) => drawNode(pen, node, nodesTop() + row * layout.row));
   pen.fillStyle = colors.fail;
-  for (const mark of source.marks) pen.fillRect(x(mark.at) - 1, AXIS - 4, 2, view.height);
+  for (const mark of source.marks) pen.fillRect(x(mark.at) - 1, AXIS - 4, 2, layout.height);
   pen.fillStyle = colors.found;
-  if (view.cursor !== undefined) pen.fillRect(x(view.cursor) - 1, AXIS - 4, 2, view.height);
+  if (view.at !== undefined) pen.fillRect(x(view.at) - 1, AXIS - 4, 2, layout.height);
   pen.restore();
   drawNames(pen, first, until);
   drawScrollbar(pen);
   drawMap();
   Object.assign(figure.dataset, { drawn: counts.drawn, marks: counts.marks, pointsDrawn: counts.points });
-  figure.dataset.pinnedInView = pinned.filter((op, row) => y(row) >= top() - 1 && y(row + 1) <= view.height).map((op) => id[op]).join(" ");
+  figure.dataset.pinnedInView = pinned.filter((op, row) => y(row) >= top() - 1 && y(row + 1) <= layout.height).map((op) => id[op]).join(" ");
+  figure.dataset.range = state.range.map((ns) => history.exact(ns)).join("..");
   figure.dataset.laneNames = lanes.slice(first, until).map(laneName).join(" ");
 }
 
 function drawTicks(pen) {
   pen.textAlign = "center";
-  for (const tick of history.ticks(view.from, view.until, view.width - LEFT)) {
+  for (const tick of history.ticks(layout.from, layout.until, layout.width - LEFT)) {
     const px = Math.round(x(tick.at)) + 0.5;
     pen.fillStyle = colors.rule;
-    pen.fillRect(px - 0.5, AXIS - 4, 1, view.height);
+    pen.fillRect(px - 0.5, AXIS - 4, 1, layout.height);
     pen.fillStyle = colors.dim;
     const half = pen.measureText(tick.label).width / 2;
-    if (px - half >= LEFT && px + half <= view.width) pen.fillText(tick.label, px, AXIS / 2);
+    if (px - half >= LEFT && px + half <= layout.width) pen.fillText(tick.label, px, AXIS / 2);
   }
   pen.textAlign = "left";
 }
@@ -68,13 +72,13 @@ function drawTicks(pen) {
 const bandUntil = (band) => band.until ?? length + marginNs();
 // Overlapping faults of one colour are shaded once, so that the operations keep their contrast.
 function drawShades(pen) {
-  const visible = bands.filter((band) => band.isFault && band.from <= view.until && bandUntil(band) >= view.from);
+  const visible = bands.filter((band) => band.isFault && band.from <= layout.until && bandUntil(band) >= layout.from);
   pen.globalAlpha = 0.07;
   for (const [color, alike] of Map.groupBy(visible, (band) => band.color)) {
     pen.beginPath();
     for (const band of alike) {
-      const [left, right] = [Math.max(x(band.from), 0), Math.min(x(bandUntil(band)), view.width)];
-      pen.rect(left, AXIS, Math.max(right - left, 1), view.height);
+      const [left, right] = [Math.max(x(band.from), 0), Math.min(x(bandUntil(band)), layout.width)];
+      pen.rect(left, AXIS, Math.max(right - left, 1), layout.height);
     }
     pen.fillStyle = colors[color];
     pen.fill();
@@ -82,77 +86,77 @@ function drawShades(pen) {
   pen.globalAlpha = 1;
 }
 function head(pen, left, right, py, color, label) {
-  if (right < LEFT || left > view.width) return;
-  const [from, until] = [Math.max(left, LEFT), Math.min(right, view.width)];
+  if (right < LEFT || left > layout.width) return;
+  const [from, until] = [Math.max(left, LEFT), Math.min(right, layout.width)];
   // Opaque, so that it hides the label of an overlapping band.
   pen.fillStyle = colors.card;
-  pen.fillRect(from - 1, py, until - from + 1, view.row);
+  pen.fillRect(from - 1, py, until - from + 1, layout.row);
   pen.globalAlpha = 0.42;
   pen.fillStyle = color;
-  pen.fillRect(from, py + 1, Math.max(until - from, 1.5), view.row - 2);
+  pen.fillRect(from, py + 1, Math.max(until - from, 1.5), layout.row - 2);
   pen.globalAlpha = 1;
   if (until - from < 26) return;
   pen.save();
   pen.beginPath();
-  pen.rect(from, py, until - from - 3, view.row);
+  pen.rect(from, py, until - from - 3, layout.row);
   pen.clip();
   pen.fillStyle = colors.fg;
-  pen.fillText(label, from + 5, py + view.row / 2);
+  pen.fillText(label, from + 5, py + layout.row / 2);
   pen.restore();
 }
 const termName = ({ name, term }) => (term > 0 ? `${name} · term ${term}` : name);
 function drawHeads(pen) {
   pen.fillStyle = colors.card;
-  pen.fillRect(LEFT, AXIS, view.width, top() - AXIS - 4);
+  pen.fillRect(LEFT, AXIS, layout.width, top() - AXIS - 4);
   for (const band of bands) {
     const row = visibleKinds.indexOf(band.kind);
-    if (row >= 0) head(pen, x(band.from), x(bandUntil(band)), AXIS + row * view.row, colors[band.color], band.name);
+    if (row >= 0) head(pen, x(band.from), x(bandUntil(band)), AXIS + row * layout.row, colors[band.color], band.name);
   }
   for (const lead of source.leaders) {
     const row = visibleKinds.length + groups.indexOf(lead.group);
     const color = colors[`v${(Number(lead.node.replace(/\D/g, "")) + 5) % 6}`];
-    head(pen, x(lead.from), x(bandUntil(lead)), AXIS + row * view.row, color, termName(lead));
+    head(pen, x(lead.from), x(bandUntil(lead)), AXIS + row * layout.row, color, termName(lead));
   }
 }
 
 // A line means that the node is up, and a tick that it created, renamed, truncated or removed a file.
 function drawNode(pen, node, py) {
-  const place = (ns) => (ns === null ? view.width : x(ns - history.base));
+  const place = (ns) => (ns === null ? layout.width : x(ns - history.base));
   pen.fillStyle = colors.dim;
-  pen.fillRect(LEFT, py + view.row / 2 - 1, view.width, 1);
+  pen.fillRect(LEFT, py + layout.row / 2 - 1, layout.width, 1);
   const color = { leader: colors.ok, down: colors.fail, paused: colors.pause, disk: colors.fault };
   for (const { state, label, from, until } of node.spans) head(pen, place(from), place(until), py, color[state], label);
   node.marks.forEach(([ns, label], at) => {
     const px = place(ns);
-    if (px < LEFT || px > view.width) return;
+    if (px < LEFT || px > layout.width) return;
     pen.fillStyle = colors.fg;
-    pen.fillRect(px, py + view.row - 7, 1, 5);
+    pen.fillRect(px, py + layout.row - 7, 1, 5);
     const room = place(node.marks[at + 1]?.[0] ?? null) - px;
-    if (view.until - view.from > 2e9 || room < pen.measureText(label).width + 12) return;
+    if (layout.until - layout.from > 2e9 || room < pen.measureText(label).width + 12) return;
     head(pen, px + 3, px + pen.measureText(label).width + 12, py, colors.rule, label);
   });
 }
 
 function drawNames(pen, first, until) {
   pen.fillStyle = colors.card;
-  pen.fillRect(0, 0, LEFT, view.height);
+  pen.fillRect(0, 0, LEFT, layout.height);
   pen.fillStyle = colors.dim;
   pen.textAlign = "right";
-  visibleKinds.forEach((kind, row) => pen.fillText(kind, LEFT - 10, AXIS + row * view.row + view.row / 2));
+  visibleKinds.forEach((kind, row) => pen.fillText(kind, LEFT - 10, AXIS + row * layout.row + layout.row / 2));
   groups.forEach((group, row) => {
     const name = groups.length > 1 ? `leader g${group}` : "leader";
-    pen.fillText(name, LEFT - 10, AXIS + (visibleKinds.length + row) * view.row + view.row / 2);
+    pen.fillText(name, LEFT - 10, AXIS + (visibleKinds.length + row) * layout.row + layout.row / 2);
   });
   source.nodeLanes.forEach(({ name }, row) => {
     // The replicas of a service differ at the end of their names.
     const label = name.length > 15 ? `${name.slice(0, 7)}…${name.slice(-7)}` : name;
-    pen.fillText(label, LEFT - 10, nodesTop() + row * view.row + view.row / 2, LEFT - 12);
+    pen.fillText(label, LEFT - 10, nodesTop() + row * layout.row + layout.row / 2, LEFT - 12);
   });
   for (let row = first; row < until; row++) {
-    if (y(row) < top() - view.lane / 2) continue;
+    if (y(row) < top() - layout.lane / 2) continue;
     pen.fillStyle = row < pinned.length ? colors.fg : colors.dim;
     pen.font = row < pinned.length ? `bold ${FONT}` : FONT;
-    pen.fillText(laneName(lanes[row]), LEFT - 10, y(row) + view.lane / 2, LEFT - 18);
+    pen.fillText(laneName(lanes[row]), LEFT - 10, y(row) + layout.lane / 2, LEFT - 18);
   }
   pen.font = FONT;
   pen.textAlign = "left";
@@ -160,30 +164,30 @@ function drawNames(pen, first, until) {
 
 function drawScrollbar(pen) {
   if (scrollMax() === 0) return;
-  const track = view.height - top();
+  const track = layout.height - top();
   const scale = track / (track + scrollMax());
   pen.fillStyle = colors.dim;
-  pen.fillRect(4, top() + view.scroll * scale, 3, track * scale);
+  pen.fillRect(4, top() + layout.scroll * scale, 3, track * scale);
 }
 
 function drawLane(pen, row) {
   const py = y(row);
   pen.fillStyle = colors.rule;
-  pen.fillRect(LEFT, py + view.lane - 1, view.width, 1);
+  pen.fillRect(LEFT, py + layout.lane - 1, layout.width, 1);
   if (row < pinned.length) {
     pen.fillStyle = colors.dim;
-    if (row === pinned.length - 1) pen.fillRect(LEFT, py + view.lane - 1, view.width, 1);
+    if (row === pinned.length - 1) pen.fillRect(LEFT, py + layout.lane - 1, layout.width, 1);
     return;
   }
   const { ops } = lanes[row];
-  const pixel = (view.until - view.from) / (view.width - LEFT);
-  const special = view.part < 0 || !view.focus ? [] : failing[view.part].ops;
+  const pixel = (layout.until - layout.from) / (layout.width - LEFT);
+  const special = pinned.length === 0 ? [] : failing[view.anomaly].ops;
   let painted = -1;
   // Start a little early: an operation invoked before the range may still be running.
-  let place = Math.max(0, firstAfter(ops, view.from) - 2);
+  let place = Math.max(0, firstAfter(ops, layout.from) - 2);
   while (place < ops.length) {
     const op = ops[place];
-    if (at[op] > view.until) break;
+    if (at[op] > layout.until) break;
     const left = x(at[op]);
     const right = x(end[op]);
     if (right - left < 1.5 && left < painted + 1 && !special.includes(op)) {
@@ -207,18 +211,18 @@ function drawOperation(pen, op, left, width, py, strength) {
   const hasOutline = width > 4;
   if (hasOutline) pen.globalAlpha = strength * (state === FAILED ? 0.12 : isWrite ? 0.48 : 0.2);
   else pen.globalAlpha = strength * (isWrite ? 1 : 0.7);
-  pen.fillRect(left, py + 3, width, view.lane - 7);
+  pen.fillRect(left, py + 3, width, layout.lane - 7);
   counts.marks++;
   if (isOpen(op)) {
     // It may take effect at any later time.
     pen.globalAlpha = strength * 0.5;
-    for (let px = Math.max(left + width, LEFT); px < Math.min(view.width, left + width + 36); px += 9) pen.fillRect(px, py + view.lane - 6, 5, 1.5);
+    for (let px = Math.max(left + width, LEFT); px < Math.min(layout.width, left + width + 36); px += 9) pen.fillRect(px, py + layout.lane - 6, 5, 1.5);
   }
   if (hasOutline) {
     pen.globalAlpha = strength;
     pen.strokeStyle = color;
     pen.setLineDash(state === OK ? [] : [4, 3]);
-    pen.strokeRect(left + 0.5, py + 3.5, width - 1, view.lane - 8);
+    pen.strokeRect(left + 0.5, py + 3.5, width - 1, layout.lane - 8);
     pen.setLineDash([]);
   }
   if (columns.point[op] >= 0 && width > 24) {
@@ -227,9 +231,9 @@ function drawOperation(pen, op, left, width, py, strength) {
     pen.fillStyle = colors.fg;
     pen.beginPath();
     pen.moveTo(px, py + 3);
-    pen.lineTo(px + 3, py + view.lane / 2);
-    pen.lineTo(px, py + view.lane - 3);
-    pen.lineTo(px - 3, py + view.lane / 2);
+    pen.lineTo(px + 3, py + layout.lane / 2);
+    pen.lineTo(px, py + layout.lane - 3);
+    pen.lineTo(px - 3, py + layout.lane / 2);
     pen.fill();
     counts.points++;
   }
@@ -237,12 +241,12 @@ function drawOperation(pen, op, left, width, py, strength) {
     const from = Math.max(left, LEFT);
     pen.save();
     pen.beginPath();
-    pen.rect(from, py, left + width - from - 2, view.lane);
+    pen.rect(from, py, left + width - from - 2, layout.lane);
     pen.clip();
     pen.globalAlpha = Math.max(strength, 0.7);
     pen.fillStyle = colors.fg;
     const key = source.keys.length > 1 && history.keysOf(op).length === 1 ? `${history.keyText(op)} ` : "";
-    pen.fillText(`${key}${callText(op)} ${resultText(op)}`, from + 7, py + view.lane / 2);
+    pen.fillText(`${key}${callText(op)} ${resultText(op)}`, from + 7, py + layout.lane / 2);
     pen.restore();
   }
   pen.globalAlpha = 1;
@@ -254,9 +258,9 @@ function tints(part) {
   return new Map(values.map((value, place) => [value, colors[`v${place % 6}`]]));
 }
 function drawPart(pen) {
-  if (view.part < 0 || !view.focus) return;
-  const part = failing[view.part];
-  if (part.ops.length <= PINNED_MAX) drawOrder(pen, part);
+  if (pinned.length === 0) return;
+  const part = failing[view.anomaly];
+  if (part.ops.length === pinned.length) drawOrder(pen, part);
   const tint = tints(part);
   pen.font = `bold ${FONT}`;
   part.ops.forEach((op) => {
@@ -267,30 +271,34 @@ function drawPart(pen) {
     pen.strokeStyle = isShown ? colors.fail : colors.fg;
     pen.fillStyle = tint.get(valueOf(op));
     pen.globalAlpha = 0.45;
-    pen.fillRect(left, py + 3, right - left, view.lane - 7);
+    pen.fillRect(left, py + 3, right - left, layout.lane - 7);
     pen.globalAlpha = 1;
-    pen.strokeRect(left - 1, py + 3, right - left + 2, view.lane - 7);
+    pen.strokeRect(left - 1, py + 3, right - left + 2, layout.lane - 7);
     counts.marks++;
-    if (!pinned.includes(op) || right < LEFT || left > view.width) return;
+    if (!pinned.includes(op) || right < LEFT || left > layout.width) return;
     drawLabel(pen, `c${columns.client[op]} ${callText(op)} ${resultText(op)}`, left, right, py, isShown, tint.get(valueOf(op)));
   });
   pen.font = FONT;
   pen.lineWidth = 1;
 }
 function drawLabel(pen, label, left, right, py, isShown, tint) {
-  // Shorten the label to fit on the right, because arrows arrive from the left.
-  const half = Math.max(10, Math.floor((view.width - right - 36) / 16));
-  const short = label.length > 2 * half ? `${label.slice(0, half)}…${label.slice(1 - half)}` : label;
+  // Arrows arrive from the left, so the label is on the right if that has room. It covers the bar only if neither side has.
+  const roomRight = layout.width - right - 8;
+  const roomLeft = left - LEFT - 10;
+  const isRight = roomRight >= Math.min(roomLeft, LABEL_ROOM);
+  const room = Math.max(isRight ? roomRight : roomLeft, LABEL_MIN);
+  const half = Math.floor((room - 22) / 16);
+  const short = pen.measureText(label).width + 22 > room && label.length > 2 * half ? `${label.slice(0, half)}…${label.slice(1 - half)}` : label;
   const wide = pen.measureText(short).width + 22;
-  const px = right + 6 + wide < view.width ? right + 6 : Math.max(LEFT + 4, left - 6 - wide);
+  const px = Math.max(LEFT + 4, isRight ? Math.min(right + 6, layout.width - wide) : left - 6 - wide);
   pen.fillStyle = colors.bg;
   pen.globalAlpha = 0.92;
-  pen.fillRect(px, py + 3, wide, view.lane - 7);
+  pen.fillRect(px, py + 3, wide, layout.lane - 7);
   pen.globalAlpha = 1;
   pen.fillStyle = tint;
-  pen.fillRect(px, py + 3, 5, view.lane - 7);
+  pen.fillRect(px, py + 3, 5, layout.lane - 7);
   pen.fillStyle = isShown ? colors.fail : colors.fg;
-  pen.fillText(short, px + 11, py + view.lane / 2);
+  pen.fillText(short, px + 11, py + layout.lane / 2);
 }
 // Draws real-time precedence as arrows.
 function drawOrder(pen, part) {
@@ -300,7 +308,7 @@ function drawOrder(pen, part) {
       const isDirect = isBefore(one, other) && !part.ops.some((middle) => isBefore(one, middle) && isBefore(middle, other));
       if (!isDirect) continue;
       const [fromX, untilX] = [x(end[one]), x(at[other])];
-      const [fromY, untilY] = [y(rowOf(one)) + view.lane - 4, y(rowOf(other)) + view.lane / 2];
+      const [fromY, untilY] = [y(rowOf(one)) + layout.lane - 4, y(rowOf(other)) + layout.lane / 2];
       pen.strokeStyle = colors.fg;
       pen.globalAlpha = 0.6;
       pen.lineWidth = 1.5;
@@ -334,12 +342,12 @@ function drawGap(pen, label, fromX, untilX, py) {
   pen.fillText(label, px + 5, py);
 }
 function drawChosen(pen) {
-  for (const [op, dash] of [[view.hovered, [2, 2]], [state.chosen, []]]) {
+  for (const [op, dash] of [[layout.hovered, [2, 2]], [state.chosen, []]]) {
     if (op < 0) continue;
     const py = y(rowOf(op));
     pen.strokeStyle = colors.fg;
     pen.setLineDash(dash);
-    pen.strokeRect(x(at[op]) - 3.5, py + 1.5, Math.max(x(end[op]) - x(at[op]), 4) + 7, view.lane - 4);
+    pen.strokeRect(x(at[op]) - 3.5, py + 1.5, Math.max(x(end[op]) - x(at[op]), 4) + 7, layout.lane - 4);
     pen.setLineDash([]);
   }
 }
@@ -347,18 +355,18 @@ function drawChosen(pen) {
 // Draws the minimap: load, faults, anomalies and the current range.
 function drawMap() {
   const pen = map.getContext("2d");
-  const wide = Math.ceil(view.width - LEFT);
+  const wide = Math.ceil(layout.width - LEFT);
   if (!density) {
     density = new Float64Array(wide);
     for (const op of state.selection.ops) density[Math.min(wide - 1, Math.floor((at[op] / length) * wide))]++;
   }
   // Scale to the 98th percentile, so that one burst does not flatten the rest.
   const most = Math.max(1, [...density].sort((one, other) => one - other)[Math.floor(wide * 0.98)] * 1.15);
-  const place = (ns) => LEFT + (ns / length) * (view.width - LEFT);
+  const place = (ns) => LEFT + (ns / length) * (layout.width - LEFT);
   pen.font = FONT;
   pen.textBaseline = "middle";
   pen.fillStyle = colors.card;
-  pen.fillRect(0, 0, view.width, MAP);
+  pen.fillRect(0, 0, layout.width, MAP);
   for (const band of bands.filter((band) => band.isFault)) {
     pen.fillStyle = colors[band.color];
     pen.globalAlpha = 0.4;
@@ -372,9 +380,9 @@ function drawMap() {
   }
   pen.globalAlpha = 1;
   pen.fillStyle = colors.fail;
-  for (const part of failing) if (part.shows !== undefined) pen.fillRect(place(at[part.shows]) - 1, 0, 2.5, MAP);
+  for (const part of failing) if (part.shows >= 0) pen.fillRect(place(at[part.shows]) - 1, 0, 2.5, MAP);
   for (const mark of source.marks) pen.fillRect(place(mark.at) - 1, 0, 2.5, MAP);
-  const [left, right] = [Math.max(LEFT, place(view.from)), Math.min(view.width, place(view.until))];
+  const [left, right] = [Math.max(LEFT, place(layout.from)), Math.min(layout.width, place(layout.until))];
   pen.fillStyle = colors.fg;
   pen.globalAlpha = 0.1;
   pen.fillRect(left, 0, Math.max(right - left, 3), MAP);

@@ -1,30 +1,32 @@
 // Starts the timeline. Data attributes expose what was drawn to tests.
 
-// Shows what the address names, or else the first counterexample, or else the whole run.
-function start() {
-  const { zoom, chosen, selection } = state;
-  view.isStarting = true;
-  if (failing.length > 0) showPart(state.anomaly);
-  else whole();
-  const range = zoom ?? (selection.times && [Math.max(selection.times[0], 0), Math.min(selection.times[1], length)]);
-  if (range) setRange(...range);
-  else if (chosen >= 0) choose(chosen);
-  if (chosen >= 0 && rowOf(chosen) >= 0) scrollTo(rowOf(chosen) * view.lane - (view.height - top()) / 2);
-  if (range) announce(chosen >= 0 ? at[chosen] : view.from);
-  view.isStarting = false;
-  updatePanel();
+function exposeAnomaly() {
+  if (failing.length === 0) return;
+  const { ops, shows } = failing[view.anomaly];
+  Object.assign(figure.dataset, { highlighted: ops.map((op) => id[op]).join(" "), culprit: id[shows] });
 }
 
+// Each step of the drawing, in order, with what it depends on.
+const steps = [
+  [["paint"], readColors],
+  [["selection", "anomaly", "plain"], arrangeLanes],
+  [["anomaly", "paint"], claimHeight],
+  [["selection", "anomaly", "plain", "range", "lane", "chosen", "at", "paint"], arrangeTimes],
+  [["selection", "anomaly", "chosen", "paint"], updatePanel],
+  [["anomaly"], exposeAnomaly],
+];
 figure.hidden = false;
-readColors();
-claimHeight();
 figure.querySelector("[data-for=failing]").hidden = failing.length === 0;
-start();
+for (const [topics, step] of steps) {
+  on(topics, step);
+  step();
+}
+fit();
 draw();
-on(["address"], start);
 new ResizeObserver(() => fit() && draw()).observe(canvas.parentElement);
-// A link to a moment leads to it.
-if (state.zoom || state.chosen >= 0) showTimeline();
+// On a narrow screen, a link to a moment leads to its log line or to the timeline.
+if (view.line !== undefined && view.pane === "log-pane") document.getElementById("log-pane").scrollIntoView({ block: "nearest" });
+else if (view.zoom || state.chosen >= 0) figure.scrollIntoView({ block: "nearest" });
 
 Object.assign(figure.dataset, {
   lanes: clientLanes.length, operations: total, failing: failing.length, faults: bandKinds.length, leaders: groups.length,

@@ -1,4 +1,4 @@
-// The state of the view: time range, lanes and selection.
+// Lays the timeline out: where the times, the faults and the lanes of the current view lie on the canvas.
 
 const figure = document.getElementById("picture");
 const canvas = document.getElementById("lanes");
@@ -18,10 +18,9 @@ const ABOVE = 76;
 const CLAIM_MAX = 0.5;
 // The height in which the side panel shows an operation.
 const PANEL_MIN = 320;
-const PINNED_MAX = 12;
-const SHORTEST = Math.min(200, length / 10); // nanoseconds on the whole width
 
-const view = {
+// All but the last two follow from the view and the size of the canvas.
+const layout = {
   from: 0,
   until: length,
   scroll: 0,
@@ -29,111 +28,58 @@ const view = {
   row: BAND_MAX, // the height of a row of faults, leaders or node states
   width: 800,
   height: 400,
-  part: failing.length > 0 ? 0 : -1, // the current counterexample
-  focus: failing.length > 0, // whether other keys are dimmed
-  isStarting: true, // the range that it starts with is no news to the address or the logs
   hovered: -1,
   band: undefined, // the fault, term or state of a node under the pointer
-  cursor: undefined, // the time of the line that is chosen in the log pane
 };
 
 // Each operation of the current counterexample is pinned to a lane of its own, above the clients. That keeps
 // all of them in view, and their labels apart.
 let pinned = [];
-let clientLanes = filteredLanes();
-let lanes = clientLanes;
+let clientLanes = [];
+let lanes = [];
 // An operation whose lane the filter hides has the row NaN, where nothing is drawn.
 function rowOf(op) {
   if (pinned.includes(op)) return pinned.indexOf(op);
   const place = clientLanes.findIndex(({ lane }) => lane === columns.lane[op]);
   return place < 0 ? NaN : pinned.length + place;
 }
-function pin(ops) {
-  pinned = ops;
-  lanes = [...ops.map((op) => ({ name: `#${id[op]}`, ops: [op] })), ...clientLanes];
+function arrangeLanes() {
+  pinned = view.plain ? [] : history.pinned(view.anomaly);
+  clientLanes = filteredLanes();
+  lanes = [...pinned.map((op) => ({ name: `#${id[op]}`, ops: [op] })), ...clientLanes];
   density = undefined;
-  fit();
 }
 // A client that replaces a crashed one takes over its lane, so a lane is named after those that are in view.
 function laneName({ name, ops }) {
   if (name) return name;
-  const last = Math.max(0, firstAfter(ops, view.until) - 1);
-  const before = Math.max(0, firstAfter(ops, view.from) - 1);
-  const first = end[ops[before]] < view.from ? Math.min(before + 1, last) : before;
+  const last = Math.max(0, firstAfter(ops, layout.until) - 1);
+  const before = Math.max(0, firstAfter(ops, layout.from) - 1);
+  const first = end[ops[before]] < layout.from ? Math.min(before + 1, last) : before;
   return [...new Set([first, last].map((place) => `c${columns.client[ops[place]]}`))].join("…");
 }
 
 // Only the kinds of fault that are in view get a row.
 let visibleKinds = bandKinds;
 
-const marginNs = () => length * 0.02;
-const nodesTop = () => AXIS + (visibleKinds.length + groups.length) * view.row;
-const top = () => nodesTop() + source.nodeLanes.length * view.row + 6;
-const scrollMax = () => Math.max(0, top() + lanes.length * view.lane + 4 - view.height);
-const x = (ns) => LEFT + ((ns - view.from) / (view.until - view.from)) * (view.width - LEFT);
-const timeAt = (px) => view.from + ((px - LEFT) / (view.width - LEFT)) * (view.until - view.from);
-const y = (lane) => top() + lane * view.lane - view.scroll;
+const marginNs = () => length * MARGIN;
+const nodesTop = () => AXIS + (visibleKinds.length + groups.length) * layout.row;
+const top = () => nodesTop() + source.nodeLanes.length * layout.row + 6;
+const scrollMax = () => Math.max(0, top() + lanes.length * layout.lane + 4 - layout.height);
+const x = (ns) => LEFT + ((ns - layout.from) / (layout.until - layout.from)) * (layout.width - LEFT);
+const timeAt = (px) => layout.from + ((px - LEFT) / (layout.width - LEFT)) * (layout.until - layout.from);
+const y = (lane) => top() + lane * layout.lane - layout.scroll;
 
-// Lets the logs and the messages follow. They scroll to `focus`, if that is given.
-function announce(focus) {
-  const [from, until] = [view.from + history.base, view.until + history.base];
-  dispatchEvent(new CustomEvent("timeline-range", { detail: { from, until, focus: focus === undefined ? focus : focus + history.base } }));
+function kindsIn([from, until]) {
+  const visible = new Set(bands.filter((band) => band.from <= until && bandUntil(band) >= from).map((band) => band.kind));
+  return bandKinds.filter((kind) => visible.has(kind));
 }
-
-function setRange(from, until, movesLogs = true) {
-  const before = view.from;
-  const wide = Math.min(Math.max(until - from, SHORTEST), length + 2 * marginNs());
-  const middle = (from + until) / 2;
-  const low = Math.min(Math.max(middle - wide / 2, -marginNs()), length + marginNs() - wide);
-  view.from = low;
-  view.until = low + wide;
-  const visible = new Set(bands.filter((band) => band.from <= view.until && bandUntil(band) >= low).map((band) => band.kind));
+function arrangeTimes() {
+  [layout.from, layout.until] = state.range;
   // While dragging, the lanes must not move under the pointer.
-  if (!drag) visibleKinds = bandKinds.filter((kind) => visible.has(kind));
+  if (!drag) visibleKinds = kindsIn(state.range);
   fitRows();
-  announce(movesLogs && !view.isStarting && Math.abs(low - before) >= 1 ? low : undefined);
-  if (!view.isStarting) state.zoom = [view.from, view.until];
-  emit("view");
+  figure.dataset.cursor = view.at === undefined ? "" : view.at + history.base;
   redraw();
-}
-const whole = () => setRange(-marginNs(), length + marginNs());
-function zoom(factor, px = (view.width + LEFT) / 2) {
-  const middle = timeAt(px);
-  setRange(middle - (middle - view.from) * factor, middle + (view.until - middle) * factor);
-}
-const pan = (part) => {
-  const by = (view.until - view.from) * part;
-  setRange(view.from + by, view.until + by);
-};
-function scrollTo(px) {
-  view.scroll = Math.min(Math.max(px, 0), scrollMax());
-  redraw();
-}
-
-// Shows the time range of some operations, with space for their labels.
-function zoomToOperations(ops) {
-  if (ops.length === 0) return;
-  const from = Math.min(...ops.map((op) => at[op]));
-  const until = Math.max(...ops.map((op) => end[op]));
-  const wide = Math.max(until - from, source.isLogical ? 1 : 1000);
-  setRange(from - wide * 0.1, until + wide * 0.7);
-}
-function showPart(place) {
-  if (failing.length === 0) return;
-  view.part = (place + failing.length) % failing.length;
-  view.focus = true;
-  state.anomaly = view.part;
-  if (!view.isStarting) setChosen(-1);
-  const { ops, shows } = failing[view.part];
-  pin(ops.filter((op, place) => op === shows || place >= ops.length - PINNED_MAX));
-  zoomToOperations(pinned);
-  claimHeight();
-  // Of more pinned lanes than fit, the culprit's is the last in view.
-  scrollTo(top() + (pinned.indexOf(shows) + 1) * view.lane - view.height);
-  if (!view.isStarting && shows !== undefined) announce(at[shows]);
-  figure.dataset.highlighted = ops.map((op) => id[op]).join(" ");
-  figure.dataset.culprit = id[shows];
-  updatePanel();
 }
 
 // Coalesces requests into one drawing per frame.
@@ -148,25 +94,33 @@ function redraw() {
 }
 
 const rowCount = (kinds) => kinds.length + groups.length + source.nodeLanes.length;
-// Asks the layout for enough height to show the pinned lanes below the faults that are in view, and for no more than all
+// Asks the layout for enough height to show the pinned lanes below the faults of their time, and for no more than all
 // lanes can use.
 function claimHeight() {
   const heightOf = (kinds, laneCount) => ABOVE + AXIS + PADDING + rowCount(kinds) * BAND_MIN + laneCount * LANE_MIN;
-  const wanted = Math.min(heightOf(visibleKinds, pinned.length), CLAIM_MAX * innerHeight);
-  const all = ABOVE + AXIS + PADDING + rowCount(bandKinds) * BAND_MAX + (pinned.length + source.lanes) * LANE_MAX;
+  const ops = history.pinned(view.anomaly);
+  const wanted = Math.min(heightOf(kindsIn(ofOperations(history, ops)), ops.length), CLAIM_MAX * innerHeight);
+  const all = ABOVE + AXIS + PADDING + rowCount(bandKinds) * BAND_MAX + (ops.length + source.lanes) * LANE_MAX;
   const { style } = document.getElementById("upper");
   style.setProperty("--needed", `${Math.max(wanted, heightOf(bandKinds, LANES_MIN))}px`);
   style.setProperty("--enough", `${Math.max(all, PANEL_MIN)}px`);
-  fit();
 }
 // Divides the height. Rows shrink so that the pinned lanes and a few others fit, and lanes grow into what is left.
 function fitRows() {
-  const space = view.height - AXIS - PADDING;
+  const space = layout.height - AXIS - PADDING;
   const forRows = space - Math.min(lanes.length, pinned.length + LANES_MIN) * LANE_MIN;
-  view.row = Math.min(BAND_MAX, Math.max(BAND_MIN, Math.floor(forRows / Math.max(1, rowCount(visibleKinds)))));
-  const forLanes = space - rowCount(bandKinds) * view.row;
-  view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor(forLanes / Math.max(1, lanes.length))));
-  view.scroll = Math.min(view.scroll, scrollMax());
+  layout.row = Math.min(BAND_MAX, Math.max(BAND_MIN, Math.floor(forRows / Math.max(1, rowCount(visibleKinds)))));
+  const forLanes = space - rowCount(bandKinds) * layout.row;
+  layout.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor(forLanes / Math.max(1, lanes.length))));
+  layout.scroll = Math.min(Math.max(view.lane === undefined ? defaultScroll() : view.lane * layout.lane, 0), scrollMax());
+}
+// Returns the scroll position that shows the selected operation, or else the culprit.
+function defaultScroll() {
+  const space = layout.height - top();
+  const row = state.chosen >= 0 ? rowOf(state.chosen) : NaN;
+  if ((row + 1) * layout.lane > space) return (row + 0.5) * layout.lane - space / 2;
+  // Of more pinned lanes than fit, the culprit's is the last in view.
+  return row >= 0 ? 0 : (pinned.indexOf(failing[view.anomaly]?.shows) + 1) * layout.lane - space;
 }
 // Gives the canvases the size that the layout has for them. Returns whether it has changed, which clears them.
 let fitted = "";
@@ -177,11 +131,11 @@ function fit() {
   const isNew = clientWidth > 0 && size !== fitted;
   if (isNew) {
     fitted = size;
-    view.width = Math.max(2 * LEFT, clientWidth);
-    view.height = Math.max(AXIS, clientHeight - MAP - MAP_GAP);
-    for (const [element, height] of [[canvas, view.height], [map, MAP]]) {
+    layout.width = Math.max(2 * LEFT, clientWidth);
+    layout.height = Math.max(AXIS, clientHeight - MAP - MAP_GAP);
+    for (const [element, height] of [[canvas, layout.height], [map, MAP]]) {
       element.style.height = `${height}px`;
-      element.width = Math.round(view.width * ratio);
+      element.width = Math.round(layout.width * ratio);
       element.height = Math.round(height * ratio);
       element.getContext("2d").setTransform(ratio, 0, 0, ratio, 0, 0);
     }
@@ -193,7 +147,7 @@ function fit() {
 
 // Returns the operation nearest to a point of the canvas, or -1.
 function operationAt(px, py) {
-  const row = Math.floor((py - top() + view.scroll) / view.lane);
+  const row = Math.floor((py - top() + layout.scroll) / layout.lane);
   if (py < top() || row < 0 || row >= lanes.length || px < LEFT) return -1;
   const { ops } = lanes[row];
   let best = -1;
@@ -219,13 +173,13 @@ function firstAfter(ops, ns) {
 }
 // Whether an operation is on a key of the current counterexample. Without keys, all are.
 function isRelated(op) {
-  const keys = view.part >= 0 && view.focus ? failing[view.part].keys : new Set();
+  const keys = pinned.length > 0 ? failing[view.anomaly].keys : new Set();
   return keys.size === 0 || history.keysOf(op).some((key) => keys.has(key));
 }
 
 // Returns the band, the term or the state of a node at a point of the canvas.
 function bandAt(px, py) {
-  const row = Math.floor((py - AXIS) / view.row);
+  const row = Math.floor((py - AXIS) / layout.row);
   const lane = source.nodeLanes[row - visibleKinds.length - groups.length];
   const spans = (lane?.spans ?? []).map(({ label, from, until }) => {
     return { name: `${lane.name}: ${label}`, from: from - history.base, until: until === null ? null : until - history.base };
