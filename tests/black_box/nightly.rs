@@ -61,7 +61,7 @@ impl Fixture {
         self.node("buggy", &format!("rm \"$dir.up\" && cat {panic:?} >&2 && exit 101\ntouch \"$dir.up\""));
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub(super) fn command(&self, line: &str) -> Command {
         let mut command = ordeal(line.split_whitespace());
         command.current_dir(self.0.path());
         command
@@ -148,6 +148,10 @@ fn a_failure_is_new_and_shrunk_then_known_then_no_longer_seen() {
     assert_fields(group, &json!({"status": "new", "shrunk_from": 2, "faults": 1}));
     let page = Path::new("s").join(group["reports"][0]["path"].as_str().unwrap());
     assert!(page.ends_with("shrunk-run/report.html"), "{group:#}");
+    assert!(
+        fixture.read(page.to_str().unwrap()).contains("href=\"../../../pages/"),
+        "it leads back to its night"
+    );
     let shown = fixture.run(&format!("show {}", page.ancestors().nth(2).unwrap().display())).exits(0).stdout;
     assert!(shown.contains("shrunk from 2 faults to 1"), "{shown}");
     fixture.run(group["command"].as_str().unwrap().strip_prefix("ordeal").unwrap()).exits(12);
@@ -279,13 +283,21 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
           headings: all('h2').map((heading) => heading.innerText),
           images: document.images.length,
           markupIsText: all('.group b')[0].innerText.includes('<img src=x>'),
+          command: all('.command')[0].innerText,
+          aboveTheFinding: all('header + :has(+ .group)')[0]?.tagName,
           commandIsVisible: all('.command')[0].checkVisibility(),
           trendLinksToGroup: all(all('#trend td:last-child a')[0].hash).length,
           report: all('.group a')[0].getAttribute('href'),
         }) + '@';";
     fixture.write("probe.html", &format!("{}<script>{script}</script>", fixture.read("all/index.html")));
     let page = json(browser.dom(&fixture.path("probe.html"), "").rsplit('@').nth(1).unwrap());
-    assert_fields(&page, &json!({"headings": ["Findings", "Coverage", "Trend"], "images": 0}));
+    assert_fields(&page, &json!({"headings": ["Findings", "Figures", "Coverage", "Trend"], "images": 0}));
+    let schedule = fixture.path("all/schedules").canonicalize().unwrap();
+    assert!(
+        page["command"].as_str().unwrap().contains(&format!("--schedule={}/", schedule.display())),
+        "{page}"
+    );
+    assert_eq!(page["aboveTheFinding"], "H2");
     assert_fields(&page, &json!({"markupIsText": true, "commandIsVisible": true, "trendLinksToGroup": 1}));
     assert!(fixture.read(&format!("all/{}", page["report"].as_str().unwrap())).contains("<h1"));
 }
@@ -388,6 +400,15 @@ fn a_night_fails_if_its_canary_passes_or_it_tests_nothing() {
     assert_fields(&report, &json!({"exit": 14, "canary": "missed", "failed": 0}));
     let merged = fixture.report("nightly merge s --store all");
     assert_eq!(merged["canary_runs"].as_array().unwrap().len(), 3);
+    // As after a download from CI, no page may keep the old path.
+    fs::create_dir(fixture.path("download")).unwrap();
+    execute(Command::new("cp").arg("-a").arg(fixture.path("all")).arg(fixture.path("download"))).exits(0);
+    execute(ordeal(["report", "--again"]).arg(fixture.path("download/all"))).exits(0);
+    let mut search = Command::new("grep");
+    search.args(["-rlF", "--include=*.html"]).arg(fixture.path("all")).arg(fixture.path("download"));
+    execute(&mut search).exits(1);
+    let listing = execute(ordeal(["list", "--store"]).arg(fixture.path("all"))).exits(0).stdout;
+    assert_eq!(listing.matches("canary, meant to fail: valid").count(), 3, "{listing}");
     assert!(
         fixture.read(&format!("all/{}", merged["canary_runs"][2]["path"].as_str().unwrap())).contains("<h1")
     );
@@ -589,6 +610,20 @@ fn the_example_and_the_printed_defaults_are_valid_configurations() {
     let defaults = fixture.run("nightly --dry-run").exits(0).stdout;
     fixture.write("defaults.toml", &defaults);
     assert_eq!(fixture.run("nightly --dry-run --config defaults.toml").exits(0).stdout, defaults);
+}
+
+#[test]
+fn a_system_whose_default_is_one_node_is_not_given_more() {
+    let example = Example::new();
+    let has_five_nodes = || {
+        let plan =
+            |seed| example.run(&format!("run --system . --vary all --seed {seed} --dry-run")).exits(0).stdout;
+        let profiles = example.run("nightly --system . --strategy uniform --dry-run").exits(0).stdout;
+        [(1..=12).any(|seed| plan(seed).contains("set nodes 5")), profiles.contains("five-nodes")]
+    };
+    assert_eq!(has_five_nodes(), [true, true]);
+    example.edit("system.toml", "[defaults]", "[defaults]\nnodes = 1");
+    assert_eq!(has_five_nodes(), [false, false]);
 }
 
 #[test]

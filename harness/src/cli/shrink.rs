@@ -251,10 +251,10 @@ impl Replayer<'_> {
 
     /// The first replay runs whatever the budget, and no other starts that would end after it.
     fn has_time_for(&self, schedule: &Schedule) -> bool {
-        let needed =
-            if self.replay_count > 0 { schedule.options.time.unwrap_or_default() } else { Duration::ZERO };
+        let needed = schedule.options.time.unwrap_or_default();
         let reserved = if self.failing.is_empty() { Duration::ZERO } else { self.reserved };
-        Instant::now() + needed + reserved < self.until && !self.pool.is_interrupted()
+        let fits = self.replay_count == 0 || Instant::now() + needed + reserved < self.until;
+        fits && !self.pool.is_interrupted()
     }
 
     /// Runs a schedule, retrying if its faults could not be injected: such a replay is inconclusive.

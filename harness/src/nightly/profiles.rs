@@ -65,14 +65,14 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
     let weight = (4.0 / others.len() as f64).min(1.0);
     profiles.extend(others.map(|name| workload(name, (weight * 100.0).round() / 100.0)));
     if system.roles.is_empty()
-        && (system.min_nodes.unwrap_or(1)..=system.max_nodes.unwrap_or(u32::MAX)).contains(&5)
+        && (system.min_nodes.unwrap_or(1)..=system.drawn_nodes_max.unwrap_or(u32::MAX)).contains(&5)
     {
         profiles.push(optional("five-nodes", 1.0, "--nodes=5"));
     }
     for (name, kinds) in FAULT_MIXES {
         let kinds =
             Vec::from_iter(system.faults.iter().map(String::as_str).filter(|kind| kinds.contains(kind)));
-        let has_links = system.max_nodes != Some(1) || !system.roles.is_empty();
+        let has_links = system.drawn_nodes_max != Some(1) || !system.roles.is_empty();
         if !kinds.is_empty() && (has_links || name != NETWORK) {
             profiles.push(optional(name, 1.0, &format!("--faults={}", kinds.join(","))));
         }
@@ -80,7 +80,7 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
     // These runs restart no client of a server, so one that an outage has left stuck is still stuck at the end.
     let has_outages =
         system.faults.iter().any(|kind| ["kill", "pause", "partition"].contains(&kind.as_str()));
-    let has_leader = fails_over && system.max_nodes.is_none_or(|nodes| nodes >= 3);
+    let has_leader = fails_over && system.drawn_nodes_max.is_none_or(|nodes| nodes >= 3);
     if has_outages && (!has_leader || !system.roles.is_empty()) {
         profiles.push(optional("outages", 2.0, OUTAGES));
     }
@@ -101,7 +101,7 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
     let kinds = Vec::from_iter(system.faults.iter().map(String::as_str));
     if system.min_nodes.unwrap_or(1) < 2 && !system.captures_values {
         // Without a replica to repair it, everything depends on the one disk.
-        profiles.extend(crash_tests(&kinds, if system.max_nodes == Some(1) { 4.0 } else { 2.0 }));
+        profiles.extend(crash_tests(&kinds, if system.drawn_nodes_max == Some(1) { 4.0 } else { 2.0 }));
     } else if has("power") {
         // A run restarts all nodes on each of its crash states.
         profiles.push(optional("crash-states", 1.0, CRASH_STATES));

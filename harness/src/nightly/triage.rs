@@ -19,9 +19,11 @@ const STORED_REPLAYS: (u32, u32) = (3, 300);
 pub(super) const RATE_REPLAYS: u64 = 10;
 /// A shrunk schedule that passes this often and never fails is discarded.
 const SHRUNK_PASSES_MAX: u64 = 5;
-const DEFAULT_PERCENT: u64 = 20;
 /// A shorter night searches first, and leaves triage to its end.
 const LONG_NIGHT_MS: u64 = 3_600_000;
+/// The default shares of the budget. A short night can seldom finish a shrink, however much of its time that gets.
+const LONG_NIGHT_PERCENT: u64 = 20;
+const SHORT_NIGHT_PERCENT: u64 = 10;
 const GROUP_MS_MAX: u64 = 20 * 60_000;
 
 /// A failure of an earlier night.
@@ -172,15 +174,20 @@ pub(super) fn pending<'a>(past: &[Record], tonight: &'a Record) -> Vec<(&'a Stri
 
 /// The time for the next group: half of what triage has left, which leaves some for groups that appear later.
 pub(super) fn allowance_ms(tonight: &Record, committed_ms: u64) -> u64 {
-    let Settings { budget_ms, jobs, config, .. } = &tonight.settings;
-    let total_ms = budget_ms * jobs * config.triage_percent.unwrap_or(DEFAULT_PERCENT) / 100;
+    let settings = &tonight.settings;
+    let total_ms = settings.budget_ms * settings.jobs * percent(settings) / 100;
     (total_ms.saturating_sub(tonight.triage_ms + committed_ms) / 2).min(GROUP_MS_MAX)
 }
 
 /// Returns the time from which a short night gives one job to triage. A long one need not wait.
 pub(super) fn start_ms(settings: &Settings) -> Option<u64> {
-    let percent = settings.config.triage_percent.unwrap_or(DEFAULT_PERCENT);
-    (settings.budget_ms < LONG_NIGHT_MS).then(|| settings.budget_ms * (100 - percent) / 100)
+    (settings.budget_ms < LONG_NIGHT_MS).then(|| settings.budget_ms * (100 - percent(settings)) / 100)
+}
+
+/// Returns the largest share of the budget for triage.
+fn percent(settings: &Settings) -> u64 {
+    let default = if settings.budget_ms < LONG_NIGHT_MS { SHORT_NIGHT_PERCENT } else { LONG_NIGHT_PERCENT };
+    settings.config.triage_percent.unwrap_or(default)
 }
 
 /// Converts `set NAME VALUE` to `--NAME=VALUE`.
@@ -206,9 +213,9 @@ mod tests {
     }
 
     #[test]
-    fn a_short_night_leaves_triage_to_its_last_fifth() {
+    fn a_short_night_leaves_triage_to_its_last_tenth() {
         let start_of = |budget_ms| start_ms(&Settings { budget_ms, ..Settings::default() });
-        assert_eq!([600_000, 3_600_000].map(start_of), [Some(480_000), None]);
+        assert_eq!([600_000, 3_600_000].map(start_of), [Some(540_000), None]);
     }
 
     #[test]

@@ -8,8 +8,10 @@ use std::time::Duration;
 use ordeal_base::units::millis;
 use serde::{Deserialize, Serialize};
 
-/// Audits may take a tenth of the jobs' time, which is the share that each run gives them.
-const AUDIT_DIVISOR: u64 = 10;
+/// Crash states may take one part in this many of the jobs' time.
+const AUDIT_DIVISOR: u64 = 20;
+/// The same for a run in progress. It plans a tenth, but the one restart that it always makes can take far longer.
+const PENDING_AUDIT_DIVISOR: u64 = 3;
 /// The two uses of the jobs' time that are the search itself.
 pub(super) const UNDER_FAULTS: &str = "under faults";
 pub(super) const RECOVERING: &str = "recovering";
@@ -44,8 +46,10 @@ pub(super) struct FaultTimes(Vec<Range<u64>>);
 impl Usage {
     /// Whether new runs must leave out crash states. A restart that has begun is never cut short, so one that does not
     /// serve can take minutes, and the same failure can do that in every run.
-    pub(super) fn has_overspent_on_audits(&self, job_ms: u64) -> bool {
-        self.audit_ms > job_ms / AUDIT_DIVISOR
+    ///
+    /// `pending_ms` is the length of the runs in progress that have crash states. Their share counts as spent.
+    pub(super) fn has_overspent_on_audits(&self, job_ms: u64, pending_ms: u64) -> bool {
+        self.audit_ms + pending_ms / PENDING_AUDIT_DIVISOR > (job_ms + pending_ms) / AUDIT_DIVISOR
     }
 
     /// Divides the time of all jobs among its uses. The records of earlier releases lack the figures for that.
@@ -115,7 +119,14 @@ mod tests {
     #[test]
     fn a_long_audit_is_paid_off_by_later_runs() {
         let usage = Usage { audit_ms: 120_000, ..Usage::default() };
-        assert_eq!([180_000, 1_200_000].map(|job_ms| usage.has_overspent_on_audits(job_ms)), [true, false]);
+        assert!(usage.has_overspent_on_audits(180_000, 0));
+        assert!(!usage.has_overspent_on_audits(2_400_000, 0));
+    }
+
+    #[test]
+    fn runs_that_start_together_do_not_all_get_crash_states() {
+        assert!(!Usage::default().has_overspent_on_audits(0, 0));
+        assert!(Usage::default().has_overspent_on_audits(0, 120_000));
     }
 
     #[test]

@@ -68,6 +68,10 @@ static LEVEL: LazyLock<Regex> = LazyLock::new(|| {
 static TRACE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"^(.*), at (.*?) ?(?:\(.*\)|:\d+(?::\d+)?)$").expect("the pattern is valid")
 });
+/// A hexadecimal number from 10 to 15 has no decimal digit. The article `a` is followed by neither a verb nor punctuation.
+static HEX_DIGIT: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r" (?:[a-f]([,.;:]?$|[,.;:] | is )|[b-f]( ))").expect("the pattern is valid")
+});
 static PACKAGES: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"^(?:[a-z]\w*[./])+([A-Z])").expect("the pattern is valid"));
 
@@ -164,6 +168,7 @@ pub fn symptom(line: &str) -> String {
 
 fn without_variables(text: &str) -> String {
     // A path may follow a bracket or a quote, and the directory of a run differs every time.
+    let text = HEX_DIGIT.replace_all(text, " 0$1$2");
     let words = text.split_whitespace().map(|word| if word.matches('/').count() > 1 { "0" } else { word });
     normalize(&Vec::from_iter(words).join(" "))
 }
@@ -225,6 +230,16 @@ mod tests {
     /// `log` has a `|` between its lines.
     fn symptom_of(log: &str, ending: Ending) -> Option<String> {
         find(&Vec::from_iter(log.split('|')), ending).map(symptom)
+    }
+
+    #[test]
+    fn a_hexadecimal_number_without_a_decimal_digit_is_masked_too() {
+        for line in ["epoch X is less than epoch, X", "the epoch, X, is older", "a bad term X."] {
+            for number in ["a", "e"] {
+                assert_eq!(symptom(&line.replace('X', number)), symptom(&line.replace('X', "7")), "{line}");
+            }
+        }
+        assert_eq!(symptom("not a log file"), "not a log file");
     }
 
     #[test]

@@ -173,7 +173,9 @@ impl Adapter for FileAdapter {
     }
 
     fn draw_setup(&self, options: &mut Options, rng: &mut Pcg64Mcg) {
-        let can_grow = self.summary.roles.is_empty() && self.system.check_size(LARGE_CLUSTER).is_ok();
+        let can_grow = self.summary.roles.is_empty()
+            && self.summary.drawn_nodes_max != Some(1)
+            && self.system.check_size(LARGE_CLUSTER).is_ok();
         let share = if self.system.capabilities().fails_over {
             LARGE_CLUSTER_SHARE
         } else {

@@ -341,7 +341,7 @@ impl Request {
         );
         if let Some(name) = options.first.iter().find(|name| !episodes::can_come_first(name)) {
             bail!(
-                "--first: {name:?} is neither an episode nor a fault kind\nhint: see docs/episodes.md and docs/faults.md"
+                "--first: {name:?} is neither an episode nor a fault kind\nhint: see docs/schedules.md and docs/faults.md"
             );
         }
         let is_weaker = |model: &ConsistencyModel| model.consistency() < Some(Consistency::Linearizable);

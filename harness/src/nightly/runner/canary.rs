@@ -19,7 +19,7 @@ pub(super) const CANARY_FAULTS: &str = "the canary's faults";
 const ATTEMPTS_MAX: u32 = 3;
 /// The attempts get one part in this many of the budget.
 const BUDGET_DIVISOR: u64 = 20;
-/// The first may last this long, however short the night.
+/// An attempt may last this long, however short the night.
 const SHORT_RUN_MS: u64 = 30_000;
 /// The settings of a schedule that shape the faults and the load. Any other may be what weakens the system.
 const HARMLESS_SETTINGS: &str = "nodes groups replicas shards seed strategy faults failover vary time speed clients keys rate op-timeout net";
@@ -78,7 +78,11 @@ impl Runner<'_> {
         let overhead_ms =
             tonight.canary.runs.last().map_or(0, |run| run.time_ms.saturating_sub(run.recipe.time_ms()));
         let available_ms = share_ms.saturating_sub(overhead_ms);
-        if attempts >= ATTEMPTS_MAX || (attempts > 0 && available_ms < short_ms) {
+        // A slow system gets through few episodes in an attempt, so one that has passed says little, and would fail
+        // the night. Only an attempt that has failed in another way is likely to do that again.
+        if attempts >= ATTEMPTS_MAX
+            || (available_ms < short_ms && tonight.canary.error.is_some() && attempts > 0)
+        {
             return None;
         }
         let time_ms = (self.settings.run_ms << attempts).min(available_ms.max(short_ms));

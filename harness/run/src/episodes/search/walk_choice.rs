@@ -78,6 +78,10 @@ const FIXED_PRIMARY: f64 = 0.5;
 const CALM: f64 = 0.3;
 /// The probabilities from which a walk draws that of keeping the leader of a whole cluster away through further failovers.
 const EXILES: [f64; 3] = [0.0, 0.15, 0.4];
+/// The same in a run that lasts fewer failover times than the limit below. It has about a dozen steps, of which few find
+/// the cluster whole, so it would hardly ever have a fault that lasts.
+const EXILES_IN_FEW_STEPS: [f64; 3] = [0.15, 0.4, 0.8];
+const FEW_FAILOVERS: u32 = 40;
 /// The same for an absence in another role than the one under attack.
 const OTHER_ROLES: [f64; 3] = [0.0, 0.15, 0.35];
 /// The probabilities from which a walk draws that of arming a step.
@@ -199,10 +203,12 @@ impl Chooser {
             1..=SHORT_LOG_MAX => one_of(SHORT_LOG_FILLED, &mut rng),
             _ => one_of(FILLED, &mut rng),
         };
+        let has_few_steps = cx.failover.is_known() && cx.run.time_scale() < FEW_FAILOVERS * cx.failover();
+        let exiles = if has_few_steps { EXILES_IN_FEW_STEPS } else { EXILES };
         let mut chooser = Chooser {
             fill_probability,
             spread_probability: one_of(SPREADS, &mut rng),
-            exile_probability: if cx.failover.is_possible() { one_of(EXILES, &mut rng) } else { 0.0 },
+            exile_probability: if cx.failover.is_possible() { one_of(exiles, &mut rng) } else { 0.0 },
             other_role_probability: one_of(OTHER_ROLES, &mut rng),
             fixed: VecDeque::new(),
             exile: None,
