@@ -3,6 +3,7 @@
 //! A test that needs namespaces, root or a server asks `test_support` for it, and never Ordeal itself.
 
 mod access;
+mod addresses;
 mod audit;
 mod bad_input;
 mod binary_alone;
@@ -75,6 +76,7 @@ mod screen;
 mod search;
 mod secrets;
 mod serve;
+mod serve_nights;
 mod services;
 mod shards;
 mod speed;

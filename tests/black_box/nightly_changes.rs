@@ -90,7 +90,7 @@ fn slow_four_nights_show_a_bug_absent_added_fixed_and_returned() {
     assert_fields(group, &json!({"status": "known", "returned": true, "fails_night": true}));
     assert_eq!([&group["builds"]["last_without"], &group["builds"]["first_with"]].map(label), ["v3", "v4"]);
     assert!(page.contains("1 new finding (1 returned), 0 known"), "{page}");
-    assert!(page.find("<dt>returned") < page.find("class=\"facts\""), "the changes come first");
+    assert!(page.find("<dt>returned") < page.find("class=\"facts\""), "the changes come before the figures");
     assert!(fixture.read("s/summary.md").contains("**returned:**"));
 
     let listed = fixture.run("list --store s --json").exits(0).stdout;

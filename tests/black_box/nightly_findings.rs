@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::nightly::{Fixture, NIGHT, assert_fields, terminate};
-use super::{json, warnings};
+use super::{ORDEAL, execute, json, ordeal, warnings};
 
 const PANIC: &str = "panic in wal.rs: torn";
 /// The script of a node that panics at every second start.
@@ -94,6 +94,20 @@ fn a_crash_in_the_canary_is_tried_on_the_real_configuration() {
     let group = &report["groups"][0];
     assert_eq!(group["reports"][0]["profile"], "the canary's faults");
     assert!(!group["schedule"].as_str().unwrap().contains("stale"), "{group:#}");
+
+    // The id of the group stands for its run.
+    let id = group["id"].as_str().unwrap();
+    let export = format!("export {id} --store ordeal-nightly -o bug-{id}");
+    fixture.run("show ordeal-nightly").exits(0).stdout_has(&format!("    ordeal {export}\n"));
+    assert!(fixture.read("ordeal-nightly/summary.md").contains(&format!("ordeal export {id} --store ")));
+    for command in ["show", "logs"] {
+        fixture.run(&format!("{command} {id} --store ordeal-nightly")).exits(0).stdout_has("wal.rs");
+    }
+    // The exported node calls `ordeal` by its name.
+    let path =
+        format!("{}:{}", Path::new(ORDEAL).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    execute(ordeal(export.split(' ')).env("PATH", path).current_dir(&fixture.0)).exits(0);
+    assert!(fixture.read(&format!("bug-{id}/README.md")).contains("wal.rs"));
 }
 
 #[test]

@@ -27,7 +27,10 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(example: &Example, store: &str) -> Server {
-        let mut command = example.command(&format!("serve --port 0 --store {store}"));
+        Server::spawn(example.command(&format!("serve --port 0 --store {store}")))
+    }
+
+    pub(super) fn spawn(mut command: Command) -> Server {
         let mut process = ChildGuard(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
         let address = BufReader::new(process.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         let port = address.strip_prefix("http://127.0.0.1:").unwrap().trim_end_matches('/');
@@ -177,6 +180,7 @@ fn nothing_outside_the_directory_is_served_and_no_stored_script_can_read() {
         );
     }
     example.run(&format!("serve --store store --port {}", server.host.split(':').nth(1).unwrap())).exits(13);
+    example.run("serve").exits(3).reports_error("ordeal-nightly");
     example.run("serve --store missing").exits(3).reports_error("missing");
 
     // A page would quote a log that is a link.
@@ -297,6 +301,15 @@ fn two_runs_are_compared() {
         let log = format!("{store}/latest/nodes/n1/log");
         example.write(&log, &format!("{}{line}both have {} of these\n", example.read(&log), store.len()));
     }
+    // One node has no failover, so this writes what a larger cluster would have measured.
+    let schedule = example.read("before/latest/schedule");
+    example.write("before/latest/schedule", &format!("set failover 158ms\n{schedule}"));
+    let as_set = json(&example.run("compare before/latest after/latest --json").exits(0).stdout);
+    assert_eq!(as_set["settings"]["failover"], json!(["158ms", null]));
+    let mut coverage = json(&example.read("before/latest/coverage.json"));
+    coverage["failover_ms"] = json!(158);
+    example.write("before/latest/coverage.json", &coverage.to_string());
+
     // The kill made the node refuse connections, and each of those errors belongs to it.
     let failures = example.run("show before/latest --json --where outcome:fail,unknown").exits(0).stdout;
     assert!(!failures.is_empty());
@@ -313,7 +326,8 @@ fn two_runs_are_compared() {
         (&compared["settings"]["seed"], &compared["faults"]["kill"]),
         (&json!(["1", "2"]), &json!([1, 0]))
     );
-    assert!(compared["settings"]["nodes"].is_null() && compared["outcomes"][1]["exit"] == 0);
+    assert!(["nodes", "failover"].iter().all(|name| compared["settings"][name].is_null()), "{compared}");
+    assert_eq!(compared["outcomes"][1]["exit"], 0);
     assert!(compared["errors"].as_object().unwrap().values().any(|counts| counts[0] != 0 && counts[1] == 0));
     assert!(compared["latency"]["read"][1]["p50_ms"].as_f64().unwrap() > 0.0);
     assert!(compared["templates"][0][0]["template"].as_str().unwrap().starts_with("PANIC at index #"));
@@ -336,4 +350,11 @@ fn two_runs_are_compared() {
         tab.eval("[...document.querySelectorAll('mark')].some((mark) => mark.textContent === '900000000')"),
         true
     );
+
+    // The default read level says nothing about most systems. All outages stand together, and each says what it measures.
+    tab.open(&server.url("/before/latest/report.html"));
+    assert!(!tab.text(".about").contains(" reads"), "{}", tab.text(".about"));
+    let metrics = tab.text("#metrics");
+    assert!(metrics.contains("without any success") && metrics.contains("of writes alone"), "{metrics}");
+    assert!(!tab.text("#coverage .numbers").contains("outage"));
 }

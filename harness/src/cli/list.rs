@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::output::{json_lines, print};
 use super::{CommandResult, StoreArgs, input_error};
+use crate::nightly::record::Record;
 use crate::nightly::store::{self as nightly, FAILURES};
 
 /// A crash test has its command in place of a workload.
@@ -53,7 +54,7 @@ pub(super) fn execute(args: &ListArgs) -> CommandResult {
     let tests = tests.iter().map(|test| crash_test_row(test, CRASH_TESTS));
     let mut rows = Vec::from_iter(runs.iter().map(|run| row(run, args.json)).chain(tests));
     if nightly::is_store(&args.store.store) {
-        rows.extend(kept_rows(&args.store.store.join(FAILURES), args.json));
+        rows.extend(kept_rows(&args.store.store, args.json));
     }
     if rows.is_empty() {
         say(&format!("no runs in {}\nhint: `ordeal run` makes one", args.store.store.display()));
@@ -73,10 +74,18 @@ pub(super) fn execute(args: &ListArgs) -> CommandResult {
     print(&ordeal_client::table::align(&table, 2..5), 0)
 }
 
-/// Lists the runs and crash tests that nights have kept in `dir`.
-fn kept_rows(dir: &Path, is_json: bool) -> Vec<Row> {
-    let runs = Store::at(dir).runs().unwrap_or_default();
-    let runs = runs.iter().map(|run| Row { run: format!("{FAILURES}/{}", run.name()), ..row(run, is_json) });
+/// Lists the runs and crash tests that nights have kept in their results directory.
+fn kept_rows(store: &Path, is_json: bool) -> Vec<Row> {
+    let dir = store.join(FAILURES);
+    let records = nightly::read_records(store).unwrap_or_default();
+    let runs = Store::at(&dir).runs().unwrap_or_default();
+    let runs = runs.iter().map(|run| {
+        let mut row = Row { run: format!("{FAILURES}/{}", run.name()), ..row(run, is_json) };
+        if !is_json && records.iter().flat_map(Record::canary_ids).any(|id| *id == run.name()) {
+            row.verdict = format!("canary, meant to fail: {}", row.verdict);
+        }
+        row
+    });
     let tests =
         std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| StoredTest::at(&entry.path()));
     runs.chain(tests.filter(StoredTest::has_result).map(|test| crash_test_row(&test, FAILURES))).collect()

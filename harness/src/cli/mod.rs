@@ -139,13 +139,15 @@ fn set_up_error(error: impl Into<anyhow::Error>) -> Failure {
     Failure::of(Cause::SetUp)(error)
 }
 
+const DEFAULT_RUNS: &str = "ordeal-runs";
+
 type CommandResult = Result<ExitCode, Failure>;
 
 /// The `--store` flag.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StoreArgs {
     /// Directory where runs are kept
-    #[arg(long, value_name = "DIR", env = "ORDEAL_STORE", default_value = "ordeal-runs")]
+    #[arg(long, value_name = "DIR", env = "ORDEAL_STORE", default_value = DEFAULT_RUNS)]
     store: PathBuf,
 }
 

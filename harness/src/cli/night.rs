@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use ordeal_output::secrets;
+use ordeal_report::repeat;
 use ordeal_results::artifacts::{LATEST, Store};
 
 use super::outfile::write_atomically;
@@ -39,8 +40,13 @@ pub(super) fn show(dir: &Path, is_json: bool) -> CommandResult {
 pub(super) fn page(dir: &Path, again: bool) -> Result<PathBuf, Failure> {
     let path = dir.join(PAGE);
     if again || !path.exists() {
-        let page = Report::read(dir).map_err(input_error)?.html();
-        write_atomically(&path, |part| secrets::write(part, page).map_err(set_up_error))?;
+        let report = Report::read(dir).map_err(input_error)?;
+        write_atomically(&path, |part| secrets::write(part, report.html()).map_err(set_up_error))?;
+        // The directory may have been moved, and the pages to which this one links have paths too.
+        report.write_own_page(dir).map_err(set_up_error)?;
+        for run in Store::at(&dir.join(FAILURES)).runs().unwrap_or_default() {
+            repeat::relocate(run.path(), run.path()).map_err(set_up_error)?;
+        }
     }
     Ok(path)
 }

@@ -23,7 +23,7 @@ use crate::nightly::merge::{self, Source};
 use crate::nightly::record::{Record, State};
 use crate::nightly::report::{Report, duration};
 use crate::nightly::shard::Shard;
-use crate::nightly::store::{Store, note_failed_start, read_records};
+use crate::nightly::store::{DEFAULT_STORE, Store, note_failed_start, read_records};
 use crate::nightly::{profiles, runner};
 use crate::run::child::dry_run;
 
@@ -156,7 +156,7 @@ struct Target {
 #[derive(Debug, Args)]
 struct Output {
     /// Directory for the report, the failures and the results of all nights
-    #[arg(long, value_name = "DIR", default_value = "ordeal-nightly")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_STORE)]
     store: PathBuf,
     /// Size limit of the results directory, including runs in progress [default: 5GiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
@@ -474,7 +474,7 @@ impl Output {
 /// Returns whether a system has several nodes of one kind, or a role that fails over.
 fn is_replicated(file: &FileAdapter) -> bool {
     if file.summary.roles.is_empty() {
-        return file.summary.max_nodes != Some(1);
+        return file.summary.drawn_nodes_max != Some(1);
     }
     file.system.capabilities().fails_over
 }

@@ -36,7 +36,7 @@ impl Trial {
     pub(super) fn new(earlier: Rate, confidence_percent: f64) -> Trial {
         if earlier.plays == 0 {
             say(
-                "hint: the run's failure rate is unknown, so this takes many replays; measure it with `ordeal replay` on a build that fails",
+                "hint: the run's failure rate is unknown, so this takes many replays; to measure it, leave out --confidence on a build that fails",
             );
         }
         Trial {

@@ -1,14 +1,17 @@
 //! `ordeal serve`.
 
 use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, ensure};
 use clap::Args;
 use ordeal_client::audience::Audience;
 use ordeal_output::progress::say;
 
 use super::output::print;
-use super::{CommandResult, StoreArgs, input_error, set_up_error};
+use super::{CommandResult, DEFAULT_RUNS, input_error, set_up_error};
+use crate::nightly::store::DEFAULT_STORE;
+use crate::serve::Root;
 
 const PORT: u16 = 7780;
 
@@ -16,9 +19,9 @@ const PORT: u16 = 7780;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ordeal serve
-      browse the runs and crash tests in ./ordeal-runs, and follow those in progress
+      browse the runs, crash tests and nights, and follow those in progress
   ordeal serve --store ordeal-nightly --port 0
-      browse the nights, on any free port
+      browse only the nights, on any free port
   ordeal serve --store jepsen/store
       browse the tests of Jepsen
 
@@ -32,18 +35,13 @@ pub struct ServeArgs {
     /// Answer every user of this machine, and not only you and root.
     #[arg(long)]
     share: bool,
-    #[command(flatten)]
-    store: StoreArgs,
+    /// The directory to serve [default: both ordeal-runs and ordeal-nightly]
+    #[arg(long, value_name = "DIR", env = "ORDEAL_STORE")]
+    store: Option<PathBuf>,
 }
 
 pub(super) fn execute(args: &ServeArgs) -> CommandResult {
-    let store = &args.store.store;
-    let dir = store.canonicalize().ok().filter(|dir| dir.is_dir()).ok_or_else(|| {
-        input_error(anyhow!(
-            "{} is not a directory\nhint: `ordeal run` creates it, and --store DIR names another",
-            store.display()
-        ))
-    })?;
+    let root = root(args.store.as_deref()).map_err(input_error)?;
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let listener = args.port.map_or_else(|| bind(PORT).or_else(|_| bind(0)), bind);
     let listener = listener
@@ -53,6 +51,28 @@ pub(super) fn execute(args: &ServeArgs) -> CommandResult {
         .map_err(set_up_error)?;
     let address = listener.local_addr().map_err(set_up_error)?;
     print(&format!("http://{address}/\n"), 0)?;
-    say(&format!("serving {}; Ctrl-C ends it", dir.display()));
-    crate::serve::run(&listener, Audience::of(address, args.share), dir)
+    let dirs = Vec::from_iter(root.dirs().map(|dir| dir.display().to_string()));
+    say(&format!("serving {}; Ctrl-C ends it", dirs.join(" and ")));
+    crate::serve::run(&listener, Audience::of(address, args.share), root)
+}
+
+fn root(store: Option<&Path>) -> anyhow::Result<Root> {
+    if let Some(store) = store {
+        ensure!(
+            store.is_dir(),
+            "{} is not a directory\nhint: `ordeal run` creates it, and --store DIR names another",
+            store.display()
+        );
+        return Ok(Root::new(store.canonicalize()?, None));
+    }
+    // One of the two may be created later.
+    let here = Path::new(".").canonicalize()?;
+    let [runs, nights] = [DEFAULT_RUNS, DEFAULT_STORE]
+        .map(|name| here.join(name).canonicalize().unwrap_or_else(|_| here.join(name)));
+    ensure!(
+        runs.is_dir() || nights.is_dir(),
+        "neither {DEFAULT_RUNS} nor {DEFAULT_STORE} is a directory\n\
+         hint: `ordeal run` and `ordeal nightly` create them, and --store DIR names another"
+    );
+    Ok(Root::new(runs, Some(nights)))
 }

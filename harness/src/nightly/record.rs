@@ -111,6 +111,9 @@ pub(super) struct Canary {
     /// The attempts, oldest first.
     #[serde(default)]
     pub(super) runs: Vec<Example>,
+    /// The id of the last attempt, which `runs` lacks while it is in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_started: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -274,6 +277,11 @@ impl Record {
             text = format!("other warnings, such as: {text}");
         }
         self.warnings.entry(kind).or_insert(Warning { text, command, runs: 0 }).runs += 1;
+    }
+
+    /// Returns the ids of the canary's runs, whether they have ended or not.
+    pub(crate) fn canary_ids(&self) -> impl Iterator<Item = &String> {
+        self.canary.runs.iter().map(|run| &run.id).chain(&self.canary.last_started)
     }
 
     pub(super) fn counts(&self) -> Counts {

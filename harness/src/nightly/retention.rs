@@ -10,7 +10,8 @@ use std::{fs, io};
 
 use ordeal_crash::StoredTest;
 use ordeal_output::secrets;
-use ordeal_report::{repeat, shrunk};
+use ordeal_report::repeat::{self, NightLink};
+use ordeal_report::shrunk;
 use ordeal_results::artifacts::{RunDir, SHRUNK_RUN};
 use walkdir::WalkDir;
 
@@ -26,7 +27,7 @@ const REPORT: &str = "report.html";
 const SHRINK_FILES: [&str; 3] = ["shrunk", "reproduction.json", SHRUNK_RUN];
 
 /// Moves the directory of a run or a crash test into the store, and links its page to its night.
-pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn adopt(from: &Path, to: &Path, is_canary: bool) -> io::Result<()> {
     repeat::relocate(from, to).map_err(io::Error::other)?;
     // A run that was killed has not done this itself.
     secrets::mask_tree(from).map_err(io::Error::other)?;
@@ -39,9 +40,10 @@ pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
     // The page of a crash test names its images by their paths.
     let test = Some(StoredTest::at(to)).filter(StoredTest::has_result);
     let page = test.and_then(|test| test.page().ok()).or_else(|| fs::read_to_string(to.join(REPORT)).ok());
-    let name = to.file_name().unwrap_or_default().to_string_lossy();
-    let Some((page, (record_id, _))) = page.zip(name.rsplit_once('-')) else { return Ok(()) };
-    secrets::write(to.join(REPORT), repeat::with_night(&page, Some(&format!("../../{}", page_of(record_id)))))
+    if let Some((page, address)) = page.zip(night_address(to)) {
+        secrets::write(to.join(REPORT), repeat::with_night(&page, Some(&NightLink { address, is_canary })))?;
+    }
+    link_shrunk_run(to)
 }
 
 /// Moves what `shrink` has written in a copy of a kept run into that run, unless it has been deleted meanwhile.
@@ -63,6 +65,7 @@ pub(super) fn adopt_shrunk_run(copy: &Path, kept: &Path) -> io::Result<()> {
     }
     fs::write(kept.join(MANIFEST), manifest)?;
     repeat::relocate(&kept.join(SHRUNK_RUN), &kept.join(SHRUNK_RUN)).map_err(io::Error::other)?;
+    link_shrunk_run(kept)?;
     shrunk::link_reports(&RunDir::new(kept.to_owned())).map_err(io::Error::other)
 }
 
@@ -135,6 +138,22 @@ pub(super) fn is_bulky(path: &Path) -> bool {
     let name = path.strip_prefix(SHRUNK_RUN).unwrap_or(path).to_string_lossy();
     let prefixes = ["nodes", "stopped", "speed-1", "history.", "packets.", "messages.", "calls.journal"];
     is_in_image(path) || prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Returns the address of the night of a kept run, relative to that run.
+fn night_address(kept: &Path) -> Option<String> {
+    let (record_id, _) = kept.file_name()?.to_str()?.rsplit_once('-')?;
+    Some(format!("../../{}", page_of(record_id)))
+}
+
+/// Links the page of a shrunk run to its night, whose page leads there in place of the original.
+fn link_shrunk_run(kept: &Path) -> io::Result<()> {
+    let path = kept.join(SHRUNK_RUN).join(REPORT);
+    let Some((page, address)) = fs::read_to_string(&path).ok().zip(night_address(kept)) else {
+        return Ok(());
+    };
+    let night = NightLink { address: format!("../{address}"), is_canary: false };
+    secrets::write(path, repeat::with_night(&page, Some(&night)))
 }
 
 fn is_in_image(path: &Path) -> bool {
@@ -211,7 +230,7 @@ mod tests {
             for name in ["nodes/n1/data/wal", "history.jsonl", "report.html"] {
                 fs::write(run.join(name), [1; 50_000]).unwrap();
             }
-            adopt(&run, &store.failure(id)).unwrap();
+            adopt(&run, &store.failure(id), false).unwrap();
             record.add_failure(
                 "x".to_owned(),
                 10,

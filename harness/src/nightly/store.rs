@@ -17,11 +17,12 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use ordeal_base::files;
 use ordeal_cluster::observe::memory::Memories;
-use ordeal_crash::StoredTest;
+use ordeal_cluster::until;
 use ordeal_output::secrets;
 use ordeal_results::artifacts;
 use ordeal_results::artifacts::StoreError;
@@ -31,7 +32,10 @@ use super::config::is_plain_name;
 use super::record::{Record, VERSION};
 use super::{migration, nights, retention};
 
+pub(crate) const DEFAULT_STORE: &str = "ordeal-nightly";
 const LOCK: &str = "nightly.lock";
+/// A reader holds the lock for a moment, to see whether a night is running.
+const LOCK_WAIT: Duration = Duration::from_secs(1);
 const NIGHTS: &str = "nights";
 const FAILED_START: &str = "failed-start.txt";
 /// The part of that file which a report quotes.
@@ -39,10 +43,10 @@ const FAILED_START_BYTES_MAX: u64 = 1_000;
 pub(crate) const FAILURES: &str = "failures";
 pub(crate) const PAGES: &str = "pages";
 pub(super) const SCHEDULES: &str = "schedules";
-pub(super) const WORK: &str = "work";
+pub(crate) const WORK: &str = "work";
 pub(super) const MEMORY: &str = "memory.json";
 pub(crate) const PAGE: &str = "index.html";
-pub(super) const JSON: &str = "report.json";
+pub(super) const JSON: &str = artifacts::NIGHT_REPORT;
 pub(super) const MARKDOWN: &str = "summary.md";
 const DIRECTORIES: [&str; 5] = [NIGHTS, PAGES, FAILURES, SCHEDULES, WORK];
 
@@ -66,7 +70,7 @@ impl Store {
             );
         }
         let lock = File::options().create(true).append(true).open(&path).map_err(at(&path))?;
-        match lock.try_lock() {
+        match try_lock(&lock) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => bail!(
                 "{} is in use by another `ordeal nightly`\nhint: wait for it to end, or use another --store",
@@ -124,7 +128,8 @@ impl Store {
             let (staged, kept) = (self.dir.join(WORK).join(id), self.failure(id));
             retention::copy(&from.join(FAILURES).join(id), &staged, |_| true).map_err(at(&staged))?;
             if staged.exists() {
-                retention::adopt(&staged, &kept).map_err(at(&kept))?;
+                let is_canary = records.iter().flat_map(Record::canary_ids).any(|canary| canary == id);
+                retention::adopt(&staged, &kept, is_canary).map_err(at(&kept))?;
             }
         }
         self.prune(records, max_bytes);
@@ -147,21 +152,17 @@ pub(crate) fn is_store(dir: &Path) -> bool {
     dir.join(LOCK).is_file() && dir.join(NIGHTS).is_dir()
 }
 
-/// Whether a night is running in a store. Trying its lock could keep one from starting, so this looks for its runs.
+/// Whether a night or a merge has locked a store.
 pub(crate) fn is_in_use(dir: &Path) -> bool {
-    let jobs = fs::read_dir(dir.join(WORK)).into_iter().flatten().flatten();
-    jobs.map(|job| job.path()).any(|job| {
-        let runs = artifacts::Store::at(&job).runs().unwrap_or_default();
-        runs.iter().any(|run| matches!(run.state(), Ok(artifacts::RunState::Running)))
-            || StoredTest::all(&job).iter().any(StoredTest::is_running)
-    })
+    File::open(dir.join(LOCK))
+        .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 /// Notes that a shard could not start, so that a merge does not take the store's last night for its result.
 pub(crate) fn note_failed_start(dir: &Path, error: &str) {
     // Any other directory has no results to mistake, and a store that is in use has a shard that did start.
     let Ok(lock) = File::options().append(true).open(dir.join(LOCK)) else { return };
-    if lock.try_lock().is_ok() {
+    if try_lock(&lock).is_ok() {
         // The shard's own error is the one to report.
         let _ = write(&dir.join(FAILED_START), error);
     }
@@ -208,6 +209,11 @@ pub(super) fn write(path: &Path, text: &str) -> anyhow::Result<()> {
 
 pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> StoreError {
     move |error| StoreError::io(path, error)
+}
+
+/// Takes the lock of a store, unless another command keeps it.
+fn try_lock(lock: &File) -> Result<(), TryLockError> {
+    until(LOCK_WAIT, || lock.try_lock(), |result| !matches!(result, Err(TryLockError::WouldBlock))).0
 }
 
 /// Returns a record as it is stored, and the JSON of its file.

@@ -2,7 +2,7 @@
 //!
 //! A summary is kept until the file that it comes from changes, so only the first listing reads every result.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -15,13 +15,15 @@ use ordeal_crash::{CRASH_TESTS, StoredTest};
 use ordeal_history::formats::jepsen_verdict;
 use ordeal_output::exit::Cause;
 use ordeal_plan::WorkloadName;
+use ordeal_report::repeat::CANARY;
 use ordeal_results::artifacts::{RunState, Store};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::files::Root;
-use crate::nightly::record::is_inconclusive;
-use crate::nightly::report::Report;
+use super::night_run::NightRun;
+use crate::nightly::record::{Record, is_inconclusive};
+use crate::nightly::report::{Report, page_of};
 use crate::nightly::store;
 
 /// Limits of the search, in case the directory is a whole home.
@@ -46,14 +48,18 @@ pub(super) enum Class {
     Failed,
     Inconclusive,
     Running,
+    /// A run of a night's canary, whose failure is no finding.
+    Canary,
 }
 
 #[derive(Clone)]
 pub(super) struct Entry {
     pub dir: PathBuf,
     pub kind: Kind,
-    /// The id of a night that is not the newest of its directory.
-    pub night: Option<String>,
+    /// The path of its page.
+    pub page: PathBuf,
+    /// For the newest night of a store, the ids of the runs of all its canaries.
+    canaries: Vec<String>,
     /// In local time.
     pub started: DateTime,
     pub system: String,
@@ -138,8 +144,8 @@ impl Kind {
 }
 
 impl Class {
-    pub const ALL: [Class; 5] =
-        [Class::Failed, Class::Passed, Class::Weak, Class::Inconclusive, Class::Running];
+    pub const ALL: [Class; 6] =
+        [Class::Failed, Class::Passed, Class::Weak, Class::Inconclusive, Class::Running, Class::Canary];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -148,6 +154,7 @@ impl Class {
             Class::Failed => "failed",
             Class::Inconclusive => "inconclusive",
             Class::Running => "running",
+            Class::Canary => "canary",
         }
     }
 
@@ -164,13 +171,14 @@ impl Class {
 impl Catalog {
     /// Returns all results, the newest first.
     pub fn entries(&self, root: &Root) -> anyhow::Result<Vec<Entry>> {
-        let found = search(root.path());
+        let found = Vec::from_iter(root.dirs().flat_map(|dir| search(dir)));
         let threads = std::thread::available_parallelism().map_or(1, usize::from).min(4);
         let shares = found.chunks(found.len().div_ceil(threads).max(1));
         let summarize = |share: &[(PathBuf, Kind)]| {
             anyhow::Ok(Vec::from_iter(share.iter().flat_map(|(dir, kind)| self.summaries(root, dir, *kind))))
         };
         let mut entries = Vec::from_iter(concurrently(shares, summarize)?.into_iter().flatten());
+        place_in_nights(root, &mut entries);
         entries.sort_by(|one, other| (other.started, &other.dir).cmp(&(one.started, &one.dir)));
         Ok(entries)
     }
@@ -207,7 +215,8 @@ impl Entry {
         Entry {
             dir: dir.to_owned(),
             kind,
-            night: None,
+            page: dir.join(kind.page()),
+            canaries: Vec::new(),
             started: time_in(&name).or_else(|| written().map(local)).unwrap_or_default(),
             system: String::new(),
             workload: String::new(),
@@ -257,25 +266,28 @@ impl Entry {
 
     fn of_nights(&self) -> Option<Vec<Entry>> {
         let records = store::read_records(&self.dir).ok()?;
-        let is_running = store::is_in_use(&self.dir);
-        let nights = Vec::from_iter(Report::of_each_night(&self.dir, &records, |_| true))
-            .into_iter()
-            .rev()
-            .enumerate();
-        let entry = |(age, report): (usize, Report)| Entry {
-            night: (age > 0).then(|| report.id().to_owned()),
-            started: local(report.started()),
-            system: without_version(report.system()),
-            workload: report.runs(),
-            class: if is_running && age == 0 {
-                Class::Running
-            } else {
-                Class::of(report.exit(), report.is_weak())
-            },
-            headline: report.headline(),
-            ..self.clone()
-        };
-        Some(nights.map(entry).collect())
+        let mut entries = Vec::new();
+        for report in Report::of_each_night(&self.dir, &records, |_| true) {
+            entries.push(Entry {
+                page: self.dir.join(page_of(report.id())),
+                started: local(report.started()),
+                system: without_version(report.system()),
+                workload: report.runs(),
+                class: if report.is_running() {
+                    Class::Running
+                } else {
+                    Class::of(report.exit(), report.is_weak())
+                },
+                headline: report.headline(),
+                ..self.clone()
+            });
+        }
+        // The page at the top of the store also has what a merge found.
+        if let Some(newest) = entries.last_mut() {
+            newest.page.clone_from(&self.page);
+            newest.canaries = records.iter().flat_map(Record::canary_ids).cloned().collect();
+        }
+        Some(entries)
     }
 
     fn of_jepsen_test(self) -> Entry {
@@ -295,6 +307,21 @@ impl Entry {
             ..self
         }
     }
+}
+
+/// Marks the runs of the canaries, and removes the copies on which nights are shrinking their failures.
+fn place_in_nights(root: &Root, entries: &mut Vec<Entry>) {
+    let canaries: HashSet<String> = entries.iter().flat_map(|entry| entry.canaries.clone()).collect();
+    entries.retain_mut(|entry| {
+        let Some(run) = NightRun::around(root, &root.relative(&entry.dir)) else { return true };
+        if canaries.contains(&run.id) {
+            entry.headline = format!("{CANARY} {}", entry.headline);
+            if entry.class != Class::Running {
+                entry.class = Class::Canary;
+            }
+        }
+        !run.is_job()
+    });
 }
 
 /// Follows no link, so `latest` does not list a run twice.

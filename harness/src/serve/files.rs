@@ -14,33 +14,49 @@ use super::catalog::Kind;
 use super::layout;
 use super::request::Request;
 use super::response::{Body, Error, HTML, Response, TEXT, Trust};
+use crate::nightly::store::DEFAULT_STORE;
 
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 const LISTED_MAX: usize = 5_000;
 /// A file with a zero byte among its first is not text.
 const SNIFFED_BYTES: usize = 4_096;
 
-/// The directory that is served.
-pub(super) struct Root(PathBuf);
+/// The directories that are served.
+pub(crate) struct Root {
+    /// The one whose address is `/`.
+    top: PathBuf,
+    /// The default store of the nights, which has its name as its address.
+    nights: Option<PathBuf>,
+}
 
 impl Root {
-    pub fn new(canonical: PathBuf) -> Root {
-        Root(canonical)
+    /// Both paths must be canonical, but need not exist yet.
+    pub fn new(top: PathBuf, nights: Option<PathBuf>) -> Root {
+        let nights = nights.filter(|nights| !nights.starts_with(&top));
+        Root { top, nights }
     }
 
-    pub fn path(&self) -> &Path {
-        &self.0
+    /// Returns those that exist.
+    pub fn dirs(&self) -> impl Iterator<Item = &PathBuf> {
+        std::iter::once(&self.top).chain(&self.nights).filter(|dir| dir.is_dir())
+    }
+
+    pub(super) fn contains(&self, real: &Path) -> bool {
+        real.starts_with(&self.top) || self.nights.as_ref().is_some_and(|nights| real.starts_with(nights))
     }
 
     /// Returns the real path of a file or a directory inside. Pipes, sockets and devices do not count.
-    pub fn resolve(&self, relative: &Path) -> Result<PathBuf, Error> {
+    pub(super) fn resolve(&self, relative: &Path) -> Result<PathBuf, Error> {
         let is_plain = relative.components().all(|part| matches!(part, Component::Normal(_)));
-        let path = self.0.join(relative);
+        let path = match (&self.nights, relative.strip_prefix(DEFAULT_STORE)) {
+            (Some(nights), Ok(rest)) => nights.join(rest),
+            _ => self.top.join(relative),
+        };
         is_plain.then(|| self.inside(&path)).flatten().ok_or_else(Error::not_found)
     }
 
     /// Whether a file inside can be read without leaving.
-    pub fn has_file(&self, path: &Path) -> bool {
+    pub(super) fn has_file(&self, path: &Path) -> bool {
         match path.symlink_metadata() {
             Ok(found) if found.is_symlink() => self.inside(path).is_some_and(|real| real.is_file()),
             found => found.is_ok_and(|found| found.is_file()),
@@ -48,7 +64,7 @@ impl Root {
     }
 
     /// Fails if drawing the page of a result might read from outside, or wait for a pipe.
-    pub fn confine(&self, dir: &Path) -> Result<(), Error> {
+    pub(super) fn confine(&self, dir: &Path) -> Result<(), Error> {
         let list = |dir: &Path| {
             Vec::from_iter(fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path()))
         };
@@ -67,22 +83,31 @@ impl Root {
         }
     }
 
-    pub fn relative<'a>(&self, path: &'a Path) -> &'a Path {
-        path.strip_prefix(&self.0).unwrap_or(path)
+    /// The inverse of [`Root::resolve`].
+    pub(super) fn relative(&self, path: &Path) -> PathBuf {
+        match self.nights.as_ref().and_then(|nights| path.strip_prefix(nights).ok()) {
+            Some(rest) => Path::new(DEFAULT_STORE).iter().chain(rest).collect(),
+            None => path.strip_prefix(&self.top).unwrap_or(path).to_owned(),
+        }
+    }
+
+    /// Returns what a page calls a directory inside.
+    pub(super) fn name(&self, dir: &Path) -> String {
+        if dir == self.top { dir.display().to_string() } else { self.relative(dir).display().to_string() }
     }
 
     /// Returns the address of a path inside.
-    pub fn address(&self, path: &Path) -> String {
+    pub(super) fn address(&self, path: &Path) -> String {
         format!("/{}", encode(self.relative(path).as_os_str().as_bytes()))
     }
 
     /// Returns the address of the listing of a directory.
-    pub fn listing(&self, dir: &Path) -> String {
-        if dir == self.0 { "/?files".to_owned() } else { self.address(dir) + "/" }
+    pub(super) fn listing(&self, dir: &Path) -> String {
+        if dir == self.top { "/?files".to_owned() } else { self.address(dir) + "/" }
     }
 
     fn inside(&self, path: &Path) -> Option<PathBuf> {
-        path.canonicalize().ok().filter(|real| real.starts_with(&self.0) && (real.is_file() || real.is_dir()))
+        path.canonicalize().ok().filter(|real| self.contains(real) && (real.is_file() || real.is_dir()))
     }
 }
 
@@ -100,7 +125,7 @@ pub(super) fn respond(root: &Root, request: &Request) -> Result<Response, Error>
     let mut start = [0; SNIFFED_BYTES];
     let count = file.read_at(&mut start, 0).map_err(Error::unreadable)?;
     // Jepsen's own plots and timelines are shown, but without their scripts.
-    let mut dirs = path.ancestors().skip(1).take_while(|dir| dir.starts_with(root.path()));
+    let mut dirs = path.ancestors().skip(1).take_while(|dir| root.contains(dir));
     let is_jepsens = dirs.find_map(Kind::of) == Some(Kind::Jepsen);
     let content_type = match path.extension().and_then(|it| it.to_str()).filter(|_| is_jepsens) {
         Some("png") => "image/png",
@@ -127,8 +152,7 @@ fn listing(root: &Root, dir: &Path) -> Result<Response, Error> {
             }
         }
     };
-    let name = if dir == root.path() { dir } else { root.relative(dir) };
-    Ok(layout::page(&format!("Files of {}", name.display()), &layout::links(root, dir), &body))
+    Ok(layout::page(&format!("Files of {}", root.name(dir)), &layout::links(root, dir), &body))
 }
 
 fn row(root: &Root, dir: &Path, name: &OsStr) -> Markup {

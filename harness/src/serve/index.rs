@@ -23,7 +23,14 @@ struct Choice([String; 6]);
 
 pub(super) fn page(root: &Root, mut entries: Vec<Entry>, request: &Request) -> Response {
     let choice = Choice(FIELDS.map(|name| request.parameter(name).unwrap_or_default()));
-    let place = html! { p.dim { "In " a href="/?files" { (Text(root.path().display())) } } };
+    let place = html! {
+        p.dim {
+            @for (at, dir) in root.dirs().enumerate() {
+                @if at == 0 { "In " } @else { " and " }
+                a href=(root.listing(dir)) { (Text(dir.display())) }
+            }
+        }
+    };
     if entries.is_empty() {
         let body = html! {
             (place)
@@ -118,17 +125,11 @@ fn select<'a>(name: &str, chosen: &str, options: impl Iterator<Item = &'a str>) 
 }
 
 fn row(root: &Root, entry: &Entry) -> Markup {
-    let Entry { dir, kind, class, .. } = entry;
-    let relative = root.relative(dir);
-    let name = if relative.as_os_str().is_empty() { dir } else { relative };
-    let mut address = root.address(&dir.join(kind.page()));
-    if let Some(id) = &entry.night {
-        address += &format!("?night={}", encode(id.as_bytes()));
-    }
+    let Entry { dir, kind, class, page, .. } = entry;
     html! {
         tr {
             td {
-                @if *kind == Kind::Run {
+                @if *kind == Kind::Run && *class != Class::Running {
                     input type="checkbox" name="compare" value=(root.address(dir)) aria-label="compare";
                 }
             }
@@ -142,7 +143,7 @@ fn row(root: &Root, entry: &Entry) -> Markup {
             }
             td class=(class.name()) { (class.name()) }
             td {
-                a href=(address) { (Text(name.display())) }
+                a href=(root.address(page)) { (Text(root.name(dir))) }
                 br;
                 (Text(head(&entry.headline, HEADLINE_CHARS)))
             }

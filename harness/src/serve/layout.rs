@@ -7,6 +7,7 @@ use ordeal_report::markup::{self, Text};
 
 use super::catalog::Kind;
 use super::files::Root;
+use super::night_run::NightRun;
 use super::response::{Error, Response, Trust};
 
 const STYLE: PreEscaped<&str> = PreEscaped(include_str!("style.css"));
@@ -27,12 +28,17 @@ pub(super) fn error_page(error: &Error) -> Response {
 
 /// Returns the links from a directory to the results that it is part of, and to their files.
 pub(super) fn links(root: &Root, dir: &Path) -> Markup {
-    let dirs = Vec::from_iter(dir.ancestors().take_while(|it| it.starts_with(root.path())));
+    let dirs = Vec::from_iter(dir.ancestors().take_while(|it| root.contains(it)));
+    let night_run = NightRun::around(root, &root.relative(dir));
     html! {
         @for dir in dirs.into_iter().rev() {
             @if let Some(kind) = Kind::of(dir) {
+                @let page = match &night_run {
+                    Some(run) if kind == Kind::Night => run.night_page(),
+                    _ => dir.join(kind.page()),
+                };
                 span {
-                    a href=(root.address(&dir.join(kind.page()))) { (kind.name()) }
+                    a href=(root.address(&page)) { (kind.name()) }
                     " (" a href=(root.listing(dir)) { "files" } ")"
                 }
             }

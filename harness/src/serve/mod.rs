@@ -7,7 +7,9 @@
 //!   /?compare=A&compare=B two runs side by side
 //!   /DIR/                 the files of a directory (`files`); the top one is /?files
 //!   /RUN/report.html      the page of a run, a crash test or a Jepsen test (`pages`, `jepsen`)
-//!   /NIGHTS/index.html    the page of a night
+//!   /NIGHTS/index.html    the page of the newest night
+//!   /NIGHTS/pages/ID.html the page of any night, which is also there as ID.json and ID.md (`nights`)
+//!   /NIGHTS/work/...      a run of a night, which leads to its new place once it has ended (`night_run`)
 //!   /FILE                 any other file, as plain text
 //! ```
 //!
@@ -21,18 +23,19 @@ mod files;
 mod index;
 mod jepsen;
 mod layout;
+mod night_run;
+mod nights;
 mod pages;
 mod request;
 mod response;
 
 use std::net::TcpListener;
-use std::path::PathBuf;
 
 use ordeal_client::audience::Audience;
 
 use self::catalog::Catalog;
 use self::drawing::{Drawing, QUICK_TIME};
-use self::files::Root;
+pub(crate) use self::files::Root;
 use self::jepsen::SlowPages;
 use self::request::Request;
 use self::response::{Error, Response};
@@ -44,10 +47,10 @@ struct Server {
     slow_pages: SlowPages,
 }
 
-/// Serves `dir`, which must be canonical, until the process ends.
-pub(crate) fn run(listener: &TcpListener, audience: Audience, dir: PathBuf) -> ! {
+/// Serves `root` until the process ends.
+pub(crate) fn run(listener: &TcpListener, audience: Audience, root: Root) -> ! {
     let server = Server {
-        root: Root::new(dir),
+        root,
         catalog: Catalog::default(),
         drawing: Drawing::new(QUICK_TIME),
         slow_pages: SlowPages::default(),
@@ -67,6 +70,12 @@ impl Server {
                     Ok(index::page(&self.root, entries, request))
                 }
             };
+        }
+        if let Some(response) = night_run::after_its_end(&self.root, request) {
+            return Ok(response);
+        }
+        if let Some(response) = self.file_of_night(request)? {
+            return Ok(response);
         }
         match self.page(request)? {
             Some(page) => Ok(page),

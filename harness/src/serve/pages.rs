@@ -10,18 +10,18 @@ use ordeal_crash::StoredTest;
 use ordeal_history::formats::Input;
 use ordeal_report::compare::Comparison;
 use ordeal_report::page::PAGE_VERSION;
-use ordeal_report::{html, live};
+use ordeal_report::{html, live, repeat};
 use ordeal_results::artifacts::{RunDir, RunState, Store};
 use ordeal_results::verdict::reload;
 use percent_encoding::percent_decode;
 
 use super::catalog::Kind;
 use super::drawing::Demand;
+use super::night_run::NightRun;
 use super::request::Request;
-use super::response::{Body, Error, Response, Trust};
+use super::response::{Error, JSON, Response, Trust};
 use super::{Server, jepsen, layout};
 use crate::nightly::report::Report;
-use crate::nightly::store::{PAGES, read_records};
 
 /// The size of the largest page that is read from the directory.
 const STORED_BYTES_MAX: u64 = 256 << 20;
@@ -29,28 +29,20 @@ const STORED_BYTES_MAX: u64 = 256 << 20;
 impl Server {
     /// Returns the page of a result, or `None` if the request is for something else.
     pub(super) fn page(&self, request: &Request) -> Result<Option<Response>, Error> {
-        let Some(parent) = request.path.parent() else { return Ok(None) };
-        if let Some(page) = self.page_of_night(&request.path)? {
-            return Ok(Some(page));
-        }
-        let dir = self.root.resolve(parent)?;
+        let Some(Ok(dir)) = request.path.parent().map(|parent| self.root.resolve(parent)) else {
+            return Ok(None);
+        };
         let Some(kind) = Kind::of(&dir).filter(|kind| request.path.ends_with(kind.page())) else {
             return Ok(None);
         };
         self.root.confine(&dir)?;
         if kind == Kind::Run && request.parameter("update").is_some() {
             let run = run_at(&dir)?;
-            let body =
-                Body::Text(self.draw(request, &[&run], || live::update(&run).map_err(Error::unreadable))?);
-            return Ok(Some(Response {
-                status: 200,
-                content_type: "application/json",
-                trust: Trust::Inert,
-                body,
-            }));
+            let update = self.draw(request, &[&run], || live::update(&run).map_err(Error::unreadable))?;
+            return Ok(Some(Response::data(JSON, update)));
         }
         let mut links = layout::links(&self.root, &dir);
-        let (trust, page) = match kind {
+        let (trust, mut page) = match kind {
             Kind::Run => {
                 let run = run_at(&dir)?;
                 self.draw(request, &[&run], || run_page(&run))?
@@ -59,29 +51,16 @@ impl Server {
                 let page = || StoredTest::at(&dir).page().map_err(Error::unreadable);
                 (Trust::Drawn, self.draw(request, &[], page)?)
             }
-            Kind::Night => {
-                self.draw(request, &[], || night_page(&dir, request.parameter("night").as_deref()))?
-            }
+            Kind::Night => self.draw(request, &[], || newest_night_page(&dir))?,
             Kind::Jepsen => {
                 links = maud::html! { (links) (jepsen::check_form(&dir, request)) };
                 (Trust::Drawn, self.jepsen_page(&dir, request)?)
             }
         };
-        Ok(Some(Response::page(trust, layout::with_links(&page, &links))))
-    }
-
-    /// Draws the page that a store has for each night. The store may lack the file.
-    fn page_of_night(&self, path: &Path) -> Result<Option<Response>, Error> {
-        let store = path.parent().filter(|dir| dir.ends_with(PAGES)).and_then(Path::parent);
-        let id = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".html"));
-        let Some((store, id)) = store.zip(id) else { return Ok(None) };
-        let dir = self.root.resolve(store)?;
-        if Kind::of(&dir) != Some(Kind::Night) {
-            return Ok(None);
+        if let Some(run) = NightRun::around(&self.root, &self.root.relative(&dir)).filter(NightRun::is_own) {
+            page = repeat::with_night(&page, Some(&run.link(&self.root)));
         }
-        self.root.confine(&dir)?;
-        let page = night_report(&dir, Some(id))?.html_in_pages();
-        Ok(Some(Response::page(Trust::Drawn, layout::with_links(&page, &layout::links(&self.root, &dir)))))
+        Ok(Some(Response::page(trust, layout::with_links(&page, &links))))
     }
 
     /// The values of `compare` are the addresses of two runs. The older one becomes the first.
@@ -108,7 +87,7 @@ impl Server {
     }
 
     /// Draws a page that may read the histories of `runs`, when there is room for them.
-    fn draw<T>(
+    pub(super) fn draw<T>(
         &self,
         request: &Request,
         runs: &[&RunDir],
@@ -145,19 +124,15 @@ fn run_page(run: &RunDir) -> Result<(Trust, String), Error> {
     }
 }
 
-/// The stored page of the newest night also has what its merge found.
-fn night_page(dir: &Path, id: Option<&str>) -> Result<(Trust, String), Error> {
-    if let Some(page) = stored(&dir.join(Kind::Night.page())).filter(|_| id.is_none()) {
-        return Ok((Trust::Stored, page));
+/// The stored page is only a last resort: its night may have gone on or been killed, and its store may have moved.
+fn newest_night_page(dir: &Path) -> Result<(Trust, String), Error> {
+    match Report::read(dir) {
+        Ok(report) => Ok((Trust::Drawn, report.html())),
+        Err(error) => match stored(&dir.join(Kind::Night.page())) {
+            Some(page) => Ok((Trust::Stored, page)),
+            None => Err(Error::unreadable(error)),
+        },
     }
-    Ok((Trust::Drawn, night_report(dir, id)?.html()))
-}
-
-fn night_report(dir: &Path, id: Option<&str>) -> Result<Report, Error> {
-    let records = read_records(dir).map_err(Error::unreadable)?;
-    let id = id.or(records.last().map(|record| record.id.as_str()));
-    let mut nights = Report::of_each_night(dir, &records, |night| night.iter().any(|it| Some(&*it.id) == id));
-    nights.next().ok_or_else(Error::not_found)
 }
 
 fn stored(page: &Path) -> Option<String> {

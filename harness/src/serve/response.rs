@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use ordeal_client::http::protocol::{self, Framing};
 
 pub(super) const HTML: &str = "text/html; charset=utf-8";
+pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
 pub(super) struct Response {
@@ -20,6 +21,8 @@ pub(super) enum Body {
     Text(String),
     /// A file may grow, so only this many bytes are sent.
     File(File, u64),
+    /// The address to which the browser goes instead.
+    Redirect(String),
 }
 
 /// The permissions of a response in the browser.
@@ -43,11 +46,23 @@ impl Response {
         Response { status: 200, content_type: HTML, trust, body: Body::Text(html) }
     }
 
+    /// Returns a response that is no page.
+    pub fn data(content_type: &'static str, text: String) -> Response {
+        Response { status: 200, content_type, trust: Trust::Inert, body: Body::Text(text) }
+    }
+
+    pub fn redirect(address: String) -> Response {
+        Response { status: 302, content_type: TEXT, trust: Trust::Inert, body: Body::Redirect(address) }
+    }
+
     pub fn write(self, mut socket: &TcpStream, framing: Framing) -> io::Result<()> {
         let head = self.trust.restrict(protocol::Response::new(self.status, self.content_type, Vec::new()));
         match self.body {
             Body::Text(text) => head.write_from(&mut socket, framing, text.as_bytes(), text.len() as u64),
             Body::File(file, length) => head.write_from(&mut socket, framing, file, length),
+            Body::Redirect(address) => {
+                head.with("Location", address).write_from(&mut socket, framing, io::empty(), 0)
+            }
         }
     }
 }

@@ -78,7 +78,7 @@ const RESUME_VARIABLE: &str = "ORDEAL_CHECK_RESUME";
   ordeal check latest --require \"recover<5s\" --require \"kill.lost<30%\"
       exit with 15 if a fault of that run kept clients waiting for longer
 
-Models (docs/checking.md, docs/models.md):
+Models (docs/checking.md):
   key-value                 read, write, cas, append, delete (the default)
   register, cas-register    read, write; the second also cas
   append                    read, append

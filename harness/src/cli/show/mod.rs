@@ -44,7 +44,7 @@ use super::{CommandResult, input_error, night, time};
   ordeal show latest --around 12.55s --window 200ms
       list all operations between 12.45 s and 12.65 s
 
-A filter has terms that must all match (docs/inspecting.md). A comma means or, and a leading - means not:
+A filter has terms that must all match (docs/verdicts.md). A comma means or, and a leading - means not:
   f:read,write   outcome:ok|fail|unknown   node:n2   key:k7   client:c3   id:57   index:700
   time:10s..12.5s   latency:>100ms   error:timeout   fault:partition   fault:any   value:\"a b\"
 

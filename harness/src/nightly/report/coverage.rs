@@ -48,7 +48,7 @@ impl NightCoverage {
             return self.no_failover.clone();
         }
         let advice = if self.kinds.values().chain(self.roles.values()).all(|is_covered| *is_covered) {
-            "settings that make them more frequent, as in docs/rare-states.md"
+            "settings that make them more frequent, as in docs/faults.md#rare-states"
         } else {
             "a longer --budget"
         };

@@ -1,11 +1,11 @@
 //! A group of failures as a report shows it.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::nightly::contrast;
 use ordeal_history::display::{counted, shell_word};
-use ordeal_results::artifacts::{RealTimeReplay, SHRUNK_RUN};
+use ordeal_results::artifacts::{RealTimeReplay, RunDir, SHRUNK_RUN};
 use serde::Serialize;
 
 use super::changes::{Absence, Builds};
@@ -63,6 +63,19 @@ pub(super) struct Finding {
     /// For a crash test, the command that checks the kept image again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) recheck: Option<String>,
+    /// The commands with absolute paths, since the reader of a page may be in any directory.
+    #[serde(skip)]
+    pub(super) absolute_command: String,
+    #[serde(skip)]
+    pub(super) absolute_recheck: Option<String>,
+    #[serde(skip)]
+    pub(super) absolute_export: Option<String>,
+    /// The run or the image that `id` stands for in a command. Relative to the store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kept: Option<PathBuf>,
+    /// The command that writes its bug report.
+    #[serde(skip)]
+    pub(super) export: Option<String>,
     /// How often `command` failed again.
     pub(super) reproduction: Rate,
     pub(super) schedule: Option<String>,
@@ -132,11 +145,23 @@ impl Finding {
         let example = trend.kept[0].example;
         let triage = trend.triage.map(|(_, triage)| triage);
         let recipe = triage.map_or(&group.examples[0].recipe, |triage| &triage.recipe);
-        let schedule_path = recipe.schedule.as_ref().map(|_| dir.join(SCHEDULES).join(&id));
         let examples = trend.kept.iter().map(|run| run.example);
         let mut images =
-            examples.clone().filter_map(|it| Some(dir.join(FAILURES).join(&it.id).join(it.image.as_ref()?)));
-        let image = images.find(|image| image.exists());
+            examples.clone().filter_map(|it| Some(Path::new(FAILURES).join(&it.id).join(it.image.as_ref()?)));
+        let image = images.find(|image| dir.join(image).exists());
+        let absolute_dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+        let command_in = |dir: &Path| {
+            let schedule = recipe.schedule.as_ref().map(|_| dir.join(SCHEDULES).join(&id));
+            recipe.command_line(&newest.settings, schedule.as_deref())
+        };
+        let mut runs = examples.clone().map(|it| Path::new(FAILURES).join(&it.id));
+        let run = runs.find(|run| RunDir::new(dir.join(run)).report().exists());
+        let has_schedule = run.as_ref().is_some_and(|run| RunDir::new(dir.join(run)).schedule().exists());
+        let can_export = (image.is_some() || has_schedule) && !inconclusive;
+        let export_in = |dir: &Path| {
+            let store = dir.display().to_string();
+            can_export.then(|| format!("ordeal export {id} --store {} -o bug-{id}", shell_word(&store)))
+        };
         let reports = examples.filter_map(|example| Link::new(dir, example));
         let not_replayed = tonight.iter().find_map(|record| record.not_replayed.get(signature));
         let known = &tonight[0].settings.config.known;
@@ -172,10 +197,14 @@ impl Finding {
             message: example.message.clone(),
             named_message: example.named_message.clone(),
             output: example.output.clone(),
-            command: recipe.command_line(&newest.settings, schedule_path.as_deref()),
+            command: command_in(dir),
+            absolute_command: command_in(&absolute_dir),
             log_lines: contrast::log_lines(dir, example),
-            recheck: image
-                .map(|it| format!("ordeal crash-test --recheck {}", shell_word(&it.display().to_string()))),
+            kept: image.clone().or(run),
+            export: export_in(dir),
+            absolute_export: export_in(&absolute_dir),
+            recheck: image.as_ref().map(|image| recheck_command(&dir.join(image))),
+            absolute_recheck: image.map(|image| recheck_command(&absolute_dir.join(image))),
             reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),
             schedule: recipe.schedule.clone(),
             faults: recipe.faults(),
@@ -256,4 +285,8 @@ impl fmt::Display for Status {
             Status::NoLongerSeen => "no longer seen",
         })
     }
+}
+
+fn recheck_command(image: &Path) -> String {
+    format!("ordeal crash-test --recheck {}", shell_word(&image.display().to_string()))
 }

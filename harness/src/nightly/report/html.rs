@@ -1,4 +1,4 @@
-//! A night's page: changes, findings, then coverage, then the trend. It needs no script and no network.
+//! A night's page: its findings, then its figures, its coverage and the trend. It needs no script and no network.
 
 use maud::{Markup, html};
 use ordeal_base::text::head;
@@ -6,7 +6,7 @@ use ordeal_report::markup::{self, Text};
 use ordeal_results::artifacts::FaultTable;
 
 use super::changes::Change;
-use super::{Finding, Link, Night, Report, Status, duration, plural};
+use super::{FINDINGS, Fact, Finding, Link, Night, Report, Status, duration, plural};
 use crate::nightly::build::Build;
 use crate::nightly::child_run::scenario_situation;
 use crate::nightly::store::PAGE;
@@ -44,24 +44,27 @@ impl Report {
             "Failed" => "bad",
             _ => "open-verdict",
         };
+        let (findings, others): (Vec<_>, Vec<_>) =
+            self.sections().into_iter().partition(|(title, _)| *title == FINDINGS);
         let body = html! {
             header class=(class) {
                 h1 { (Text(&headline)) }
-                p.dim { "Ordeal nightly, started " (night.started) ", exit code " (night.exit) }
+                p.dim {
+                    "Ordeal nightly on " (Text(&self.system)) ", started " (night.started)
+                    @if !night.is_running { ", exit code " (night.exit) }
+                }
                 @for notice in self.notices() { p.lead { (Text(notice)) } }
             }
             @if !root.is_empty() { p { a href={ (root) (PAGE) } { "← The newest night" } } }
+            @for (title, groups) in &findings { (self.section_html(root, title, groups)) }
             (changes(&self.changes()))
-            dl.facts {
-                @for (name, value) in self.facts() { div { dt { (name) } dd { (Text(value)) } } }
-            }
-            (links(root, "Runs of the canary", &self.canary_runs))
-            @for (title, groups) in self.sections() {
-                h2 { (title) }
-                // The page of each night stays for good, so it must not grow with their number.
-                @for group in groups { @if root.is_empty() || group.is_recent { (self.group_html(root, group)) } }
-            }
+            @for (title, groups) in &others { (self.section_html(root, title, groups)) }
             (self.warnings_html())
+            h2 { "Figures" }
+            (facts(&self.result_facts()))
+            (links(root, "Runs of the canary, which must fail", &self.canary_runs))
+            (facts(&self.time_facts()))
+            (facts(&self.system_facts()))
             h2 { "Coverage" }
             (self.roles_html())
             (self.situations_html())
@@ -73,6 +76,14 @@ impl Report {
             }
         };
         markup::document(&format!("Ordeal nightly. {headline}"), &[], STYLE, &body)
+    }
+
+    fn section_html(&self, root: &str, title: &str, groups: &[&Finding]) -> Markup {
+        html! {
+            h2 { (title) }
+            // The page of each night stays for good, so it must not grow with their number.
+            @for group in groups { @if root.is_empty() || group.is_recent { (self.group_html(root, group)) } }
+        }
     }
 
     fn group_html(&self, root: &str, group: &Finding) -> Markup {
@@ -93,9 +104,13 @@ impl Report {
                     span.dim { (Text(group.details())) }
                 }
                 p { (Text(group.printed_message())) }
-                pre.command { (Text(&group.command)) }
-                @if let Some(command) = &group.recheck {
+                pre.command { (Text(&group.absolute_command)) }
+                @if let Some(command) = &group.absolute_recheck {
                     p { "To check the kept image again:" }
+                    pre.command { (Text(command)) }
+                }
+                @if let Some(command) = &group.absolute_export {
+                    p { "To write a bug report:" }
                     pre.command { (Text(command)) }
                 }
                 dl.builds {
@@ -216,6 +231,12 @@ impl Report {
             }
             @if findings.len() > LINKS_MAX { "…" }
         }
+    }
+}
+
+fn facts(facts: &[Fact]) -> Markup {
+    html! {
+        dl.facts { @for (name, value) in facts { dt { (name) } dd { (Text(value)) } } }
     }
 }
 

@@ -28,7 +28,7 @@ use serde::Serialize;
 use self::changes::NightBuild;
 use self::coverage::NightCoverage;
 use self::finding::{Finding, Link, Status};
-pub(super) use self::pages::page_of;
+pub(crate) use self::pages::page_of;
 use self::warnings::AmbiguousEntry;
 use self::weak::WeakProfile;
 use super::build::Build;
@@ -40,6 +40,9 @@ use crate::run::child::most_severe;
 
 /// The page lists all assertions that never held.
 const NEVER_HELD_CHARS_MAX: usize = 400;
+
+/// The title of the first section.
+const FINDINGS: &str = "Findings";
 
 const VERSION: u32 = 1;
 /// Nights in the trend.
@@ -97,6 +100,8 @@ struct Night {
     canary: &'static str,
     #[serde(skip)]
     is_weak: bool,
+    #[serde(skip)]
+    is_running: bool,
     #[serde(flatten)]
     counts: Counts,
     shards: usize,
@@ -128,6 +133,9 @@ struct Night {
     failures: BTreeMap<String, u64>,
 }
 
+/// The label and the value of a figure.
+type Fact = (&'static str, String);
+
 /// A reason to fail that belongs to the night as a whole, and to none of its runs.
 #[derive(Debug, Clone, Serialize, serde::Deserialize)]
 pub(super) struct NightProblem {
@@ -139,7 +147,9 @@ impl Report {
     /// `records` must not be empty. If `is_merged`, the newest night must have all of its shards.
     pub(crate) fn new(dir: &Path, records: &[Record], is_merged: bool) -> Report {
         let chronicle = Chronicle::of(records);
-        let nights = chronicle.nights.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged));
+        let running = running_record(dir, records).filter(|_| !is_merged);
+        let nights =
+            chronicle.nights.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged, running));
         Report::of(dir, &chronicle, nights.collect(), usize::MAX)
     }
 
@@ -189,6 +199,7 @@ impl Report {
         records: &'a [Record],
         mut wanted: impl FnMut(&[Record]) -> bool + 'a,
     ) -> impl Iterator<Item = Report> + 'a {
+        let running = running_record(dir, records);
         let mut chronicle = Chronicle::default();
         let mut rows: Vec<OnceCell<Night>> = Vec::new();
         super::nights::split(records).into_iter().filter_map(move |night| {
@@ -199,7 +210,9 @@ impl Report {
             }
             let mut nights = Vec::new();
             for (row, night) in rows.iter().zip(&chronicle.nights).rev().take(NIGHTS_MAX) {
-                nights.push(row.get_or_init(|| Night::new(night, night[0].merged_ms.is_some())).clone());
+                nights.push(
+                    row.get_or_init(|| Night::new(night, night[0].merged_ms.is_some(), running)).clone(),
+                );
             }
             Some(Report::of(dir, &chronicle, nights, NIGHTS_MAX))
         })
@@ -224,6 +237,10 @@ impl Report {
 
     pub(crate) fn is_weak(&self) -> bool {
         self.night.is_weak
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.night.is_running
     }
 
     pub(crate) fn exit(&self) -> u8 {
@@ -256,7 +273,7 @@ impl Report {
             }
         }
         if !self.is_outdated {
-            self.write_own_page(store)?;
+            self.write_own_page(&store.dir)?;
         }
         store::write(&self.page, &self.html())?;
         store::write(&store.dir.join(MARKDOWN), &self.markdown())?;
@@ -287,7 +304,10 @@ impl Report {
     fn notices(&self) -> Vec<String> {
         let mut lines = Vec::from_iter(self.night.problems.iter().map(|problem| problem.what.clone()));
         lines.extend(self.ambiguous_known.iter().map(AmbiguousEntry::notice));
-        lines.extend(weak::notices(&self.weak));
+        // Every night is weak at its start.
+        if !self.night.is_running {
+            lines.extend(weak::notices(&self.weak));
+        }
         lines
     }
 
@@ -308,7 +328,7 @@ impl Report {
             }
         }
         let mut sections = vec![
-            ("Findings", findings),
+            (FINDINGS, findings),
             ("Inconclusive runs", inconclusive),
             ("Earlier findings that this night could not show", untested),
             ("No longer seen", gone),
@@ -317,31 +337,54 @@ impl Report {
         sections
     }
 
-    fn facts(&self) -> Vec<(&'static str, String)> {
-        let Night { counts, load_percent, .. } = &self.night;
+    fn facts(&self) -> Vec<Fact> {
+        [self.system_facts(), self.result_facts(), self.time_facts()].concat()
+    }
+
+    /// Says what was tested.
+    fn system_facts(&self) -> Vec<Fact> {
+        let mut facts = vec![("system", self.system.clone())];
+        if let Some(build) = &self.night.build {
+            facts.extend([("build", build.to_string()), ("ordeal", build.ordeal.clone())]);
+        }
+        facts
+    }
+
+    /// Says what the runs did, and then what they left out.
+    fn result_facts(&self) -> Vec<Fact> {
         let night = &self.night;
-        let (elapsed, budget) = (duration(night.elapsed_ms), duration(night.budget_ms));
-        let shards = if night.shards > 1 { format!(" on {} shards", night.shards) } else { String::new() };
-        let mut facts = vec![
-            ("system", self.system.clone()),
-            ("time", format!("{elapsed} of {budget}{shards}, {load_percent}% under load")),
-            ("runs", counts.to_string()),
-            ("checked", counts.checked()),
-        ];
-        facts.splice(
-            1..1,
-            night.build.iter().flat_map(|it| [("build", it.to_string()), ("ordeal", it.ordeal.clone())]),
-        );
-        // Crash tests have neither goals nor times under faults.
-        let has_runs = counts.operations > 0 || counts.crash_states == 0;
-        let coverage = format!("{} of {} goals", night.situations_reached, night.situations);
-        facts.extend(has_runs.then_some(("coverage", coverage)));
+        let mut facts = vec![("runs", night.counts.to_string()), ("checked", night.counts.checked())];
+        if night.has_runs() {
+            facts.push(("coverage", format!("{} of {} goals", night.situations_reached, night.situations)));
+        }
         let covered = NightCoverage::of(&ProfileStats::sum(self.profiles.values())).covered();
         if !covered.is_empty() {
             facts.push(("covered", covered));
         }
+        let missed = self.coverage.iter().filter(|(_, runs)| **runs == 0);
+        let missed =
+            Vec::from_iter(missed.filter_map(|(name, _)| name.strip_prefix(Assertion::SITUATION_PREFIX)));
+        if !missed.is_empty() {
+            let list = head(&missed.join("; "), NEVER_HELD_CHARS_MAX);
+            facts.push(("unmet", format!("{} never held: {list}", counted(missed.len(), "assertion"))));
+        }
+        let idle = self.profiles.iter().filter(|(_, stats)| stats.counts.runs == 0);
+        let idle = Vec::from_iter(idle.map(|(name, _)| name.as_str()));
+        if !idle.is_empty() {
+            facts.push(("not run", idle.join(", ")));
+        }
         facts.push(("canary", night.canary.to_owned()));
-        facts.extend(night.effort().filter(|_| has_runs).map(|effort| ("effort", effort)));
+        facts
+    }
+
+    /// Says where the time went.
+    fn time_facts(&self) -> Vec<Fact> {
+        let night = &self.night;
+        let (elapsed, budget) = (duration(night.elapsed_ms), duration(night.budget_ms));
+        let shards = if night.shards > 1 { format!(" on {} shards", night.shards) } else { String::new() };
+        let load_percent = night.load_percent;
+        let mut facts = vec![("time", format!("{elapsed} of {budget}{shards}, {load_percent}% under load"))];
+        facts.extend(night.effort().filter(|_| night.has_runs()).map(|effort| ("effort", effort)));
         if let Some(spent) = night.spent() {
             facts.push(("spent", spent));
         }
@@ -350,25 +393,17 @@ impl Report {
         facts.extend(self.chosen_speed.map(|speed| ("speed", chosen(speed))));
         let clock = |speed| format!("times are real; the nodes' clocks ran {speed} times faster");
         facts.extend(self.speed.map(|speed| ("speed", clock(speed))));
-        let missed = self.coverage.iter().filter(|(_, runs)| **runs == 0);
-        let missed =
-            Vec::from_iter(missed.filter_map(|(name, _)| name.strip_prefix(Assertion::SITUATION_PREFIX)));
-        let list = head(&missed.join("; "), NEVER_HELD_CHARS_MAX);
-        facts.extend(
-            (!missed.is_empty())
-                .then(|| ("unmet", format!("{} never held: {list}", counted(missed.len(), "assertion")))),
-        );
-        let idle = self.profiles.iter().filter(|(_, stats)| stats.counts.runs == 0);
-        let idle = Vec::from_iter(idle.map(|(name, _)| name.as_str()));
-        facts.extend((!idle.is_empty()).then(|| ("not run", idle.join(", "))));
         facts
     }
 }
 
 impl Night {
-    fn new(records: &[Record], is_merged: bool) -> Night {
+    /// `running` is the id of the record that a process is working on.
+    fn new(records: &[Record], is_merged: bool, running: Option<&str>) -> Night {
         let ProfileStats { counts, situations, .. } = total(records);
-        let mut problems = Vec::from_iter(records.iter().flat_map(problems));
+        let is_running = |record: &Record| running == Some(&record.id);
+        let mut problems =
+            Vec::from_iter(records.iter().flat_map(|record| problems(record, is_running(record))));
         let count = records[0].settings.shard.count;
         for index in super::nights::missing_shards(records).into_iter().filter(|_| is_merged) {
             problems.push(NightProblem {
@@ -427,6 +462,7 @@ impl Night {
                 Some(false) => "unchecked",
             },
             is_weak,
+            is_running: records.iter().any(is_running),
             counts,
             shards: records.len(),
             budget_ms: values(|record| record.settings.budget_ms).max().unwrap_or(0),
@@ -443,6 +479,11 @@ impl Night {
             situations: situations.len(),
             failures,
         }
+    }
+
+    /// Crash tests have neither goals nor times under faults.
+    fn has_runs(&self) -> bool {
+        self.counts.operations > 0 || self.counts.crash_states == 0
     }
 
     /// Describes where the real time and the processor time went.
@@ -476,6 +517,7 @@ impl Night {
 
     fn result(&self) -> &'static str {
         match self.exit {
+            _ if self.is_running => "Running",
             0 if self.is_weak => "Passed, but weak",
             0 => "Passed",
             code if code == Cause::Interrupted.code() => "Unfinished",
@@ -513,18 +555,33 @@ pub(crate) fn duration(ms: u64) -> String {
 
 /// Returns the exit code of a night that must have all of its shards.
 pub(super) fn exit_of_night(records: &[Record]) -> u8 {
-    Night::new(records, true).exit
+    Night::new(records, true, None).exit
+}
+
+/// Returns the id of the record that a process is working on. One that was killed looks the same, but has left no lock.
+fn running_record<'a>(dir: &Path, records: &'a [Record]) -> Option<&'a str> {
+    let newest = records.last()?;
+    let is_open = newest.state == State::Running && newest.merged_ms.is_none();
+    (is_open && store::is_in_use(dir)).then_some(&newest.id)
 }
 
 /// The reasons why one machine's night cannot pass, even without a failing run.
-fn problems(record: &Record) -> Vec<NightProblem> {
+fn problems(record: &Record, is_running: bool) -> Vec<NightProblem> {
     let Record { settings, canary, .. } = record;
     let prefix = if settings.shard.count > 1 { format!("shard {}: ", settings.shard) } else { String::new() };
     let problem =
         |cause: Cause, what: &str| NightProblem { code: cause.code(), what: format!("{prefix}{what}") };
     match &record.state {
         State::Running => {
-            return vec![problem(Cause::Interrupted, "the night is still running, or was killed")];
+            let what = if is_running {
+                let (elapsed, budget) = (duration(record.elapsed_ms), duration(settings.budget_ms));
+                format!("these are the results of the first {elapsed} of {budget}")
+            } else if record.merged_ms.is_some() {
+                "the night had not ended when it was merged".to_owned()
+            } else {
+                "killed before its end; --resume continues the night".to_owned()
+            };
+            return vec![problem(Cause::Interrupted, &what)];
         }
         State::Interrupted => {
             return vec![problem(Cause::Interrupted, "interrupted; --resume continues the night")];

@@ -1,5 +1,7 @@
 //! A page for each night, to which the trend and the kept runs link.
 
+use std::path::Path;
+
 use maud::{DOCTYPE, html};
 
 use super::Report;
@@ -7,7 +9,7 @@ use crate::nightly::record::Record;
 use crate::nightly::store::{self, FAILURES, PAGES, Store};
 
 /// Returns the path of a record's page within the store.
-pub(in crate::nightly) fn page_of(record_id: &str) -> String {
+pub(crate) fn page_of(record_id: &str) -> String {
     format!("{PAGES}/{record_id}.html")
 }
 
@@ -26,19 +28,19 @@ impl Report {
             end < records.len() && (has_changed || night.iter().any(|record| !is_intact(store, &record.id)))
         };
         for report in Report::of_each_night(&store.dir, records, is_outdated) {
-            report.write_own_page(store)?;
+            report.write_own_page(&store.dir)?;
         }
         Ok(())
     }
 
     /// The other shards of a night lead to the page of its first.
-    pub(super) fn write_own_page(&self, store: &Store) -> anyhow::Result<()> {
+    pub(crate) fn write_own_page(&self, dir: &Path) -> anyhow::Result<()> {
         let redirect =
             html! { (DOCTYPE) meta http-equiv="refresh" content={ "0;url=" (self.id()) ".html" }; };
         let redirect = redirect.into_string();
         for id in &self.night.records {
             let text = if id == self.id() { self.html_in_pages() } else { redirect.clone() };
-            let path = store.dir.join(page_of(id));
+            let path = dir.join(page_of(id));
             if std::fs::read_to_string(&path).ok().as_ref() != Some(&text) {
                 store::write(&path, &text)?;
             }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::ensure;
+use ordeal_output::exit::Cause;
 use serde::Deserialize;
 
 use super::{NightProblem, Report};
@@ -26,6 +27,8 @@ impl Report {
         if let Ok(Stored { started, mut problems }) = serde_json::from_slice(&json)
             && started == report.night.started
         {
+            // The file may be older than the records, which know whether the night has ended since.
+            problems.retain(|problem| problem.code != Cause::Interrupted.code());
             problems.retain(|problem| report.night.problems.iter().all(|own| own.what != problem.what));
             report.add_problems(problems);
         }

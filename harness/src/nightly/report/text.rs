@@ -35,7 +35,11 @@ impl Report {
                 let output =
                     last_lines(&group.output, if group.fails_night { TERMINAL_OUTPUT_LINES } else { 0 });
                 lines.extend(output.iter().map(|line| format!("    | {line}")));
-                lines.extend(group.fails_night.then(|| format!("    {}", group.command)));
+                if group.fails_night {
+                    lines.extend(
+                        [&group.command].into_iter().chain(&group.export).map(|it| format!("    {it}")),
+                    );
+                }
             }
             lines.extend(omitted(groups.len(), TERMINAL_GROUPS_MAX));
         }
@@ -60,7 +64,7 @@ impl Report {
         lines.iter().map(|line| one_line(line) + "\n").collect()
     }
 
-    pub(super) fn markdown(&self) -> String {
+    pub(crate) fn markdown(&self) -> String {
         let mut blocks = vec![format!("## Ordeal nightly. {}", self.headline())];
         blocks.extend(self.notices().iter().map(|notice| format!("> {}", escape(notice))));
         let changes = String::from_iter(
@@ -77,7 +81,7 @@ impl Report {
                 blocks.push(Vec::from_iter(builds).join("\n"));
                 if group.status != Status::NoLongerSeen {
                     blocks.push(format!("> {}", escape(group.printed_message())));
-                    blocks.push(markdown_block([&group.command]));
+                    blocks.push(markdown_block([&group.command].into_iter().chain(&group.export)));
                     let output = last_lines(&group.output, MARKDOWN_OUTPUT_LINES);
                     if !output.is_empty() {
                         blocks.extend(["Last output:".to_owned(), markdown_block(output)]);

@@ -9,7 +9,7 @@ use ordeal_results::artifacts::RunDir;
 use ordeal_results::verdict::occurrences;
 
 use super::Runner;
-use super::job::Job;
+use super::job::{Job, Purpose};
 use crate::nightly::child_run::ChildRun;
 use crate::nightly::circumstances::Circumstances;
 use crate::nightly::known::{Failure, KnownFailure};
@@ -158,7 +158,7 @@ impl Runner<'_> {
         if outcome.id.is_none() {
             fs::rename(job.process.dir.join(STDERR), run.join(STDERR)).map_err(at(&kept))?;
         }
-        retention::adopt(run, &kept).map_err(at(&kept))?;
+        retention::adopt(run, &kept, matches!(job.task.purpose, Purpose::Canary)).map_err(at(&kept))?;
         Ok(example)
     }
 

@@ -25,6 +25,7 @@ use crate::run::child::{self, Process, SKIP_REPLAY_VARIABLE};
 
 /// A run with one of these flags decides itself how long it restarts crash states.
 const OWN_AUDIT: [&str; 3] = ["--audit-time", "--schedule", "--scenario"];
+const NO_CRASH_STATES: &str = "--audit-time=0s";
 
 impl Runner<'_> {
     pub(super) fn next_task(&mut self) -> Option<Task> {
@@ -85,12 +86,23 @@ impl Runner<'_> {
         }
         let Record { usage, job_ms, triage_ms, profiles, .. } = self.records.last()?;
         let has_own_audit = recipe.args.iter().any(|arg| OWN_AUDIT.contains(&flag_name(arg)));
-        if usage.has_overspent_on_audits(job_ms.saturating_sub(*triage_ms)) && !has_own_audit {
-            recipe.args.push("--audit-time=0s".to_owned());
+        let search_ms = job_ms.saturating_sub(*triage_ms);
+        if usage.has_overspent_on_audits(search_ms, self.pending_audits_ms()) && !has_own_audit {
+            recipe.args.push(NO_CRASH_STATES.to_owned());
         }
         self.repeats.avoid_kinds(&mut recipe.args, &ProfileStats::sum(profiles.values()).by_role);
         let speed = Some(self.speed.factor()).filter(|speed| *speed > 1 && gains_from_speed(&recipe.args));
         Some(Task { purpose: Purpose::Explore { profile, speed, retry_of: None }, recipe, time_ms })
+    }
+
+    /// Returns the length of the profiles' runs in progress that may restart crash states.
+    fn pending_audits_ms(&self) -> u64 {
+        let has_crash_states = |task: &&Task| {
+            matches!(task.purpose, Purpose::Explore { .. })
+                && !task.is_crash_test()
+                && task.recipe.args.iter().all(|arg| arg != NO_CRASH_STATES)
+        };
+        self.jobs.iter().map(|job| &job.task).filter(has_crash_states).map(|task| task.time_ms).sum()
     }
 
     /// Stored failures get up to a quarter of the budget.
@@ -159,6 +171,9 @@ impl Runner<'_> {
     pub(super) fn launch(&mut self, task: Task) -> anyhow::Result<()> {
         self.store.check_space()?;
         let id = self.next_id();
+        if matches!(task.purpose, Purpose::Canary) {
+            self.tonight_mut().canary.last_started = Some(id.clone());
+        }
         self.store.save(self.tonight())?;
         let dir = std::path::absolute(self.store.dir.join(WORK).join(&id))?;
         fs::create_dir(&dir).map_err(at(&dir))?;

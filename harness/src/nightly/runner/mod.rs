@@ -151,7 +151,12 @@ impl Runner<'_> {
             } else if now_ms >= self.settings.budget_ms {
                 self.final_state.get_or_insert(State::Finished);
             }
+            let groups = self.tonight().groups.len();
             self.supervise()?;
+            // The command of a new finding names a schedule that is written with the report.
+            if self.tonight().groups.len() > groups {
+                report_due_ms = now_ms;
+            }
             while self.final_state.is_none() && self.has_free_job() {
                 let Some(task) = self.next_task() else { break };
                 self.launch(task)?;
