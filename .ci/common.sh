@@ -57,7 +57,7 @@ install_servers() {
   install_debian_packages iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl \
     prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse \
     skopeo docker-registry gosu python3-psycopg2 musl-tools default-jdk-headless procps "$@"
-  # Debian's etcd has a real bug that a run can find (docs/findings.md), so it cannot serve as a control.
+  # Debian's etcd has a real bug that a run can find (findings/README.md), so it cannot serve as a control.
   micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/etcd" \
     --file benches/real-bugs/locks/etcd-3.4.16.conda.txt
   export ORDEAL_CONTROL_ETCD=$work/etcd/bin/etcd

@@ -25,6 +25,35 @@ use crate::wire::{
 
 /// A blocking client that performs one operation at a time; use one per thread. It connects lazily and keeps
 /// at most one connection per node.
+///
+/// One endpoint is enough, because the client discovers the rest. It retries until `ClientConfig::deadline`.
+/// Repeating a call whose outcome is unknown is a new write, so an append could apply twice. Guard such writes
+/// with `cas` or a transaction, whose keys must share a shard.
+///
+/// ```no_run
+/// use ordeal_client::wire::ReadLevel;
+/// use ordeal_client::wire::txn::{Compare, Operand, Relation, Txn, TxnOp};
+/// use ordeal_client::{CasAnswer, Client, ClientConfig};
+///
+/// fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let mut client = Client::new(ClientConfig::new(["127.0.0.1:7101"]))?;
+///     let key = b"greeting";
+///     client.put(key, b"hello")?;
+///     if let CasAnswer::Failed { found, .. } = client.cas(key, Some(b"hello"), b"hi")? {
+///         println!("found {found:?}");
+///     }
+///
+///     // Delete the key unless it changed after this read.
+///     let version = client.get(key, ReadLevel::Linearizable)?.version;
+///     let txn = Txn {
+///         compares: vec![Compare { key: key.to_vec(), relation: Relation::Equal, with: Operand::Version(version) }],
+///         then: vec![TxnOp::Delete { key: key.to_vec() }],
+///         otherwise: vec![],
+///     };
+///     println!("{}", client.txn(&txn)?.succeeded);
+///     Ok(())
+/// }
+/// ```
 #[derive(Debug)]
 pub struct Client {
     pub(crate) caller: Caller,

@@ -1,6 +1,9 @@
 //! The client side of an Ordeal cluster: the protocol ([`wire`]), a blocking [`Client`], a [`Pipeline`] for
 //! concurrent operations, and the `ordeal kv` commands ([`cli`]).
 //!
+//! Add it from a checkout with `cargo add --path path/to/ordeal/client`. `Client`, `Pipeline` and `Watch`
+//! each have an example. For TLS, call `tls::ClientTls::install` first.
+//!
 //! The node uses only [`wire`], [`tls`], [`audience`], [`duration`] and [`size`], and can host the [`http`] gateway. The
 //! harness uses this crate's public API, so it sees no more of a node than any other client.
 //!
@@ -53,7 +56,3 @@ pub use list::{InvalidCursor, ListCursor, ListOptions, ListPage};
 pub use pipe::{Done, OPERATIONS_MAX, Operation, Pipeline};
 pub use shards::{CONTROLLER, creation, members_of};
 pub use watch::{Watch, WatchEvent, WatchPosition};
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/store/client.md")]
-struct ClientGuide;

@@ -1,4 +1,4 @@
-//! The switch for injected client bugs (docs/mutants.md). The WAL has its own: the two share no crate.
+//! The switch for injected client bugs (benches/README.md). The WAL has its own: the two share no crate.
 
 use std::sync::LazyLock;
 

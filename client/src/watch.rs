@@ -29,7 +29,8 @@ pub enum WatchPosition {
     Shards(BTreeMap<ShardId, Mark>),
 }
 
-/// Follows the changes of keys.
+/// Follows the changes of keys. Without a position, it starts at the present. A watch that falls too far
+/// behind ends with `RefusalReason::Compacted`. Open a new watch, and then reread the keys.
 ///
 /// ```no_run
 /// # use std::time::Duration;

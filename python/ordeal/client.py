@@ -1,4 +1,4 @@
-"""Runs a class as an external client (docs/external-clients.md)."""
+"""Runs a class as an external client (docs/workloads.md)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ def serve_client(connect: Callable[[], object]) -> None:
     """Answers Ordeal's requests with the methods of the object that `connect` returns.
 
     After an unknown outcome, the object is closed and replaced, so that a late reply cannot answer the next request.
-    A programming mistake ends the run.
+    A programming mistake, which is an exception in `MISTAKES`, ends the run. If a library raises one of those under
+    faults, catch it and raise `Unknown`. Any other exception is an unknown outcome, or in `connect` a failure.
     """
     requests, session = channel(), _Session(connect)
     for request in requests:

@@ -10,7 +10,11 @@ from .errors import Failed, Unknown
 
 
 def perform(target: object, request: Mapping[str, Any]) -> object:
-    """Calls the method of `target` for a request, inside its `transaction()` if it has one, and returns the result."""
+    """Calls the method of `target` for a request, inside its `transaction()` if it has one, and returns the result.
+
+    The result must be JSON, except that bytes become text and a set becomes a list. An integer that needs more than
+    64 bits ends the run, so return it as a string.
+    """
     f, workload = request["f"], request.get("workload")
     if f == "txn":
         fields = ["value"]

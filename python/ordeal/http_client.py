@@ -79,6 +79,8 @@ class HttpClient:
 
         Otherwise it raises `Failed` or `Unknown`. `refused` has the statuses with which the server promises that the
         request had no effect. `read_only` says whether the request changes nothing, as is assumed of GET and HEAD.
+
+        A body with neither a length nor chunks ends where the connection closes, so a crash can cut it short unnoticed.
         """
         method = method.upper()
         if read_only is None:

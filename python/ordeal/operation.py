@@ -36,7 +36,11 @@ class Fields(dict[str, Any]):
 
 
 class Operation(NamedTuple):
-    """A request and what became of it. Times count from the start of the run."""
+    """A request and what became of it. Times count from the start of the run.
+
+    `id` is the number that reports show, and `process` the client. A `cas` has the value `[expected, new]`. The
+    `[key value]` pairs of a Jepsen file are not split. `final` marks a read after the faults.
+    """
 
     id: int
     process: int

@@ -1,4 +1,4 @@
-"""Serves an embedded store over TCP, for a system file with `builtin = "json"` (docs/external-clients.md)."""
+"""Serves an embedded store over TCP, for a system file with `builtin = "json"` (docs/workloads.md)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,11 @@ class Store:
     """A map of strings in the current directory. Define `read` and `write`, and optionally `delete` and `close`.
 
     The other operations are built from the first two, which is atomic because requests are served one at a time.
-    Transactions write several keys, so they also need a method `transaction` that returns a context manager.
+    Transactions write several keys, so they also need a method `transaction` that returns a context manager. It
+    encloses each operation, and must roll back on an exception.
+
+    A crash test starts an interpreter for each state, which imports the class's file. It tries more states per second
+    if that file does not import `pytest` or other large libraries.
     """
 
     def read(self, key: str) -> str | bytes | None:

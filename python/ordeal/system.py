@@ -59,6 +59,9 @@ class System:
 
     Their other keyword arguments are keys of the file, such as `disk="strict"`. A table is merged into the generated
     one, and any other value replaces it. `{{ here }}` is the directory from which the class is imported.
+
+    Classes and functions must be defined at the top level of a file. A run keeps the system file in `systems` below
+    its store. An export needs the same libraries in the reader's Python, and `--include` for code above `{{ here }}`.
     """
 
     def __init__(self, table: Mapping[str, Any]) -> None:

@@ -1,4 +1,4 @@
-//! `ordeal mutants`: mutation testing of the harness (docs/mutants.md).
+//! `ordeal mutants`: mutation testing of the harness (benches/README.md).
 //!
 //! This module belongs to the binary and starts runs as subprocesses, so the harness knows nothing of mutants.
 

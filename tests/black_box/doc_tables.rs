@@ -21,7 +21,7 @@ fn the_manual_lists_every_episode() {
     for name in ["action-NAME", "slow-disks", "sync-stall"] {
         episodes.insert(name.to_owned());
     }
-    assert_tables_list("docs/episodes.md", "Episode", &episodes);
+    assert_tables_list("docs/schedules.md", "Episode", &episodes);
 }
 
 #[test]

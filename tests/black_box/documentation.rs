@@ -113,7 +113,7 @@ fn the_tutorial_works_as_written() {
         let etcd = [Need::SimulatedDisks, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")];
         let has_images = require(&[&etcd[..], &IMAGES].concat());
         let violations = follow("docs/tutorial.md", |line| line.contains("compose") && !has_images);
-        assert_eq!(violations, 1 + usize::from(has_images));
+        assert_eq!(violations, 2 + usize::from(has_images));
     }
 }
 
@@ -147,14 +147,14 @@ fn slow_the_job_queue_tutorial_works_as_written() {
 #[ignore = "long"]
 fn slow_the_crash_test_tutorial_finds_the_loss_in_git() {
     if require(&[Need::SimulatedDisks, Need::Command("git help -c | grep -qx core.fsync")]) {
-        assert_eq!(follow("docs/crash-test-tutorial.md", |_| false), 5);
+        assert_eq!(follow("docs/crash-test.md", |_| false), 5);
     }
 }
 
 #[test]
 fn the_crash_test_tutorial_works_as_written() {
     if require(&[Need::SimulatedDisks]) {
-        assert_eq!(follow("docs/crash-test-tutorial.md", |line| line.contains("examples/git")), 4);
+        assert_eq!(follow("docs/crash-test.md", |line| line.contains("examples/git")), 4);
     }
 }
 
@@ -162,11 +162,11 @@ fn the_crash_test_tutorial_works_as_written() {
 #[ignore = "long"]
 fn the_cluster_pages_work_as_written() {
     let can_delay = can_delay("auto");
-    follow("docs/store/cluster.md", |_| false);
+    let has_curl = require(&[Need::Program("curl")]);
+    follow("docs/store/cluster.md", |line| line.contains("curl") && !has_curl);
     follow("docs/local-cluster.md", |line| line.contains("cluster packets") && !can_delay);
-    if require(&[Need::Program("curl")]) {
+    if has_curl {
         follow("docs/store/http.md", |_| false);
-        follow("docs/store/security.md", |_| false);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The switch for injected bugs in this crate and in the node (docs/mutants.md).
+//! The switch for injected bugs in this crate and in the node (benches/README.md).
 
 use std::sync::LazyLock;
 

@@ -28,6 +28,7 @@ const READ_BYTES: usize = 256 << 10;
 const CONNECTIONS_MAX: usize = 64;
 
 /// A client that carries many operations at a time over few connections, from the thread that calls it.
+/// Retries can reorder them. Each result carries the token with which its operation was submitted.
 ///
 /// ```no_run
 /// # use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Mutual TLS for clients, peers and the HTTP API (docs/store/security.md).
+//! Mutual TLS for clients, peers and the HTTP API (docs/store/cluster.md).
 //!
 //! A certificate identifies a node by its id, as a DNS name such as `n1`, rather than by an address. It
 //! therefore stays valid behind proxies and after a move. The handshake verifies the chain, and the name is

@@ -1,4 +1,4 @@
-//! The operations of docs/external-clients.md, in terms of a transaction.
+//! The operations of docs/workloads.md, in terms of a transaction.
 
 use serde_json::{Value, json};
 

@@ -114,7 +114,7 @@ settings! {
         #[arg(long, value_name = "NAME=TIME")]
         action: Vec<ActionInterval> = append => "action" each;
         /// Shares of the operations, their sizes and bursts, as in writes=80%,large=10%,size=64kb,bursts=1s; see
-        /// docs/search.md [default: even]
+        /// docs/faults.md [default: even]
         #[arg(long, value_name = "PARTS", help_heading = WORKLOAD)]
         mix: Option<Mix> = Option::or => "mix" text;
         /// Check that each value is durable before a client sees it, and restart copies of the disks after the run

@@ -20,6 +20,16 @@
 //!
 //! Where the kernel refuses the filter, [`spawn`] and [`install`](fn@install) replace the clocks of the first program
 //! only, at speed 1.
+//!
+//! A higher speed has these limits:
+//!
+//! - It cannot work under another seccomp listener, which some container runtimes install. A 32-bit program,
+//!   or one that a debugger traces, is a set-up error.
+//! - Real time remains in TCP's timers, the timeouts of io_uring, `rdtsc`, processor time, file times,
+//!   `/proc/uptime`, the start times of processes, `times()`, `sysinfo()`, `SO_TIMESTAMP` and under Valgrind.
+//! - Timers on processor time, as profilers use them, expire sooner by the same factor.
+//! - A signal that arrives just as a call is reported can make it fail with `EINTR`, unless its handler has
+//!   `SA_RESTART`.
 
 mod epoch;
 mod fault;

@@ -1,5 +1,8 @@
 //! Brings `sync`, `syncfs` and `sync_file_range` to a simulated disk, through [seccomp](crate::seccomp). The
 //! kernel does not pass them to FUSE.
+//!
+//! Where the kernel or a container refuses the filter, these calls have no effect, and the result says so.
+//! `sync_file_range` also needs Linux 5.14.
 
 use std::ffi::OsStr;
 use std::sync::Arc;

@@ -8,7 +8,7 @@
 //!
 //! [`Disk`] mounts one. `serve` turns the kernel's requests into the changes of `call`, and `state` applies them under
 //! the active faults and within the free `space`. `tree`, `inode` and `content` hold the data, `journal` tracks what is durable, and `power` and
-//! `ordered` decide what a power loss leaves, `overtaken` finds its worst moments, and `undone` names what it took. docs/disk-model.md has the rules. [`self_test`] is a self-test.
+//! `ordered` decide what a power loss leaves, `overtaken` finds its worst moments, and `undone` names what it took. The header of `ordered` has the rules of ext4. [`self_test`] is a self-test.
 //!
 //! The page cache is the kernel's, so killing a process loses nothing. A power loss unmounts the file system,
 //! discards unsynced data and mounts it again.
@@ -72,8 +72,8 @@ pub enum DiskModel {
     /// Only POSIX's: a name is durable once its directory is synced, and unsynced sectors survive
     /// independently. A failed sync discards its data.
     Strict,
-    /// Like ext4 with `data=ordered`: changes of metadata survive in order, and renaming over a file flushes the new
-    /// one. A failed sync leaves its data unsynced.
+    /// Like ext4 with `data=ordered`: changes of metadata survive in order, and renaming over a file keeps the new
+    /// size, but may leave zeros. A failed sync leaves its data unsynced.
     Ext4,
 }
 

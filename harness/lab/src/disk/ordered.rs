@@ -3,7 +3,42 @@
 //! A block that exists on disk is overwritten in place, at any time. A new block needs a journal entry, which comes
 //! after all those that preceded its write. Under `dioread_nolock`, the default since Linux 5.6, it needs two: the first
 //! gives it a place and raises the file's size when its write begins, and the second reveals its data when that write has
-//! ended. A commit between them leaves zeros. docs/disk-model.md gives the source of each rule.
+//! ended. A commit between them leaves zeros.
+//!
+//! The rules of the model follow Linux 6.1. Their sources are below `fs/ext4/` and `Documentation/`:
+//!
+//! - Changes of metadata go through one journal, so a prefix of them survives
+//!   (`filesystems/ext4/journal.rst`).
+//! - `fsync` commits the journal up to the file's last change, and nothing for an unchanged file
+//!   (`ext4_fsync_journal` in `fsync.c`).
+//! - `fdatasync` commits it only up to the last change of the file's size or blocks, and nothing after an
+//!   overwrite (the same, and the callers of `ext4_update_inode_fsync_trans`).
+//! - A sync of a directory commits the whole journal (`ext4_sync_file` in `fsync.c`).
+//! - An existing block is overwritten in place, and may tear into sectors (`data=ordered` in
+//!   `admin-guide/ext4.rst`).
+//! - A new block appears whole, and only with all metadata that changed before its write (`ext4_map_blocks`
+//!   in `inode.c`).
+//! - A commit does not wait for the write of a new block (`dioread_nolock` in `admin-guide/ext4.rst`,
+//!   `mpage_map_and_submit_extent` in `inode.c`, `ext4_end_io_end` in `page-io.c`).
+//! - An append within the last block changes the size before its data is written, which can leave zeros
+//!   (`ext4_da_write_end` in `inode.c`).
+//! - `fallocate` raises the size on disk to its end, ahead of unsynced appends (`ext4_alloc_file_blocks` in
+//!   `extents.c`).
+//! - Renaming over a file, or closing one that was truncated to nothing, begins to write its new blocks
+//!   (`auto_da_alloc` in `admin-guide/ext4.rst`, `ext4_rename` in `namei.c`, `ext4_release_file` in
+//!   `file.c`).
+//! - `sync_file_range` with `SYNC_FILE_RANGE_WRITE` does the same. After one of its waits, the next commit
+//!   includes the data. The model applies it to the whole file (`sync_file_range` in `fs/sync.c`).
+//! - Those flushes cover neither overwritten blocks nor those that `fallocate` reserved
+//!   (`ext4_alloc_da_blocks` in `inode.c`).
+//!
+//! Real ext4 can do worse in two ways, both of which the strict model covers:
+//!
+//! - The kernel commits and writes back on timers. In the model, an append leaves zeros only if a sync or
+//!   later metadata follows it, a sync of new blocks commits the whole journal, and most earlier versions of
+//!   a block are gone.
+//! - File times advance in ticks, so an overwrite and `fsync` may commit nothing. In the model, every write
+//!   changes them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -8,6 +8,10 @@
 //!
 //! A breakpoint kills a thread that is not traced. So none is written until every thread of its process is traced, and
 //! all are removed before the session ends.
+//!
+//! A program can notice the tracing. Each breakpoint delays its thread by about a millisecond, even without a
+//! stall. If a thread blocks SIGTRAP and hits a breakpoint, the kernel resets the handler of that signal.
+//! Except in Go, a program that handles or ignores SIGTRAP is therefore stalled only with a pattern.
 
 mod golang;
 mod names;

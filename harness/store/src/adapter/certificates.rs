@@ -1,4 +1,4 @@
-//! Generates a CA and the certificates of a local cluster (docs/store/security.md).
+//! Generates a CA and the certificates of a local cluster (docs/store/cluster.md).
 
 use std::fs::{DirBuilder, File};
 use std::io::Write;

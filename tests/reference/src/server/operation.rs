@@ -1,4 +1,4 @@
-//! The operations of the workloads, as the log stores them. docs/external-clients.md and docs/workloads.md define them.
+//! The operations of the workloads, as the log stores them. docs/workloads.md defines them.
 
 use std::collections::BTreeMap;
 
