@@ -35,12 +35,11 @@ check_each() {
   [ ${#failed[@]} = 0 ]
 }
 
-# Installs Node.js, and the npm packages in its arguments into $work/js.
+# Installs the npm packages in its arguments into $work/js.
 install_npm_packages() {
-  micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/node" nodejs=22.22.3
   mkdir -p "$work/js"
-  PATH=$work/node/bin:$PATH npm install --silent --no-audit --no-fund --no-update-notifier --ignore-scripts \
-    --prefix "$work/js" "$@"
+  echo '{"devEngines": {"runtime": {"name": "node", "version": ">=26"}}}' >"$work/js/package.json"
+  (cd "$work/js" && npm install --loglevel=error --no-audit --no-fund --no-update-notifier --ignore-scripts "$@" >/dev/null)
 }
 
 # Installs the packages in its arguments, if it runs as root on Debian.
@@ -66,7 +65,7 @@ install_servers() {
   export PATH=$PATH:$work/go/bin GOTOOLCHAIN=local
   go telemetry off
   # It checks the accessibility of the pages.
-  install_npm_packages axe-core@4.14.1
+  install_npm_packages axe-core@4.14.2
   export ORDEAL_AXE=$work/js/node_modules/axe-core/axe.min.js
   # Some tests run these programs as an ordinary user.
   mkdir "$work/bin"
@@ -79,6 +78,6 @@ install_servers() {
   python3 -m venv "$work/python"
   "$work/python/bin/pip" install --quiet --no-deps --target "$work/sdk" antithesis==0.4.0
   # The library of examples/job-queue.
-  "$work/python/bin/pip" install --quiet --target "$work/sdk" procrastinate==3.10.0 'psycopg[binary]==3.3.11'
+  "$work/python/bin/pip" install --quiet --target "$work/sdk" procrastinate==3.12.0 'psycopg[binary]==3.3.11'
   export PYTHONPATH=$work/sdk
 }
