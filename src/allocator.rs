@@ -5,8 +5,11 @@
 
 use std::ffi::c_long;
 
-use libmimalloc_sys::{mi_option_get, mi_option_set_default, mi_option_t};
 use mimalloc::MiMalloc;
+use mimalloc::sys::{
+    mi_option_arena_max_object_size, mi_option_arena_reserve, mi_option_remap_threshold,
+    mi_option_set_default, mi_option_t,
+};
 
 /// A node makes a dozen small allocations per put, and often frees them on another thread.
 #[global_allocator]
@@ -17,10 +20,6 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 #[unsafe(link_section = ".init_array")]
 #[used]
 static BEFORE_MAIN: extern "C" fn() = defer_arenas;
-
-/// Two options of `mimalloc.h` that the bindings do not name. Both are in KiB.
-const ARENA_RESERVE: mi_option_t = 23;
-const ARENA_MAX_OBJECT_SIZE: mi_option_t = 45;
 
 /// mimalloc's default.
 const ARENA_KIB: c_long = 1 << 20;
@@ -34,31 +33,33 @@ const OBJECT_MAX_KIB: c_long = 32 << 10;
 
 /// Gives the allocator its usual settings. Until this or [`fit`] is called, it maps memory as needed.
 pub(crate) fn use_defaults() {
-    set_option(ARENA_RESERVE, ARENA_KIB);
+    set_option(mi_option_arena_reserve, ARENA_KIB);
 }
 
 /// Fits the allocators of a node to a limit on its address space. Returns whether they reserve arenas.
 pub(crate) fn fit(limit: Option<u64>) -> bool {
     share_glibc_heap();
     // Under a limit, an arena may have room for a large object when the address space has none.
-    set_option(ARENA_MAX_OBJECT_SIZE, if limit.is_some() { ARENA_KIB } else { OBJECT_MAX_KIB });
+    set_option(mi_option_arena_max_object_size, if limit.is_some() { ARENA_KIB } else { OBJECT_MAX_KIB });
+    if limit.is_some() {
+        // Otherwise a large buffer that grows reserves twice its size.
+        set_option(mi_option_remap_threshold, 0);
+    }
     let has_room = limit.is_none_or(|bytes| bytes >= ARENAS_FROM_BYTES);
-    set_option(ARENA_RESERVE, if has_room { NODE_ARENA_KIB } else { 0 }) != 0
+    set_option(mi_option_arena_reserve, if has_room { NODE_ARENA_KIB } else { 0 }) != 0
 }
 
 extern "C" fn defer_arenas() {
-    set_option(ARENA_RESERVE, 0);
+    set_option(mi_option_arena_reserve, 0);
 }
 
 /// Returns the option's value afterwards.
-#[expect(unsafe_code, reason = "no crate wraps mimalloc's options")]
+#[expect(unsafe_code, reason = "the safe setter would override the user's variables")]
 fn set_option(option: mi_option_t, value: c_long) -> c_long {
-    // SAFETY: both functions check the option's number and take no pointer. Only the main thread sets options. Each is one
+    // SAFETY: the function checks the option's number and takes no pointer. Only the main thread sets options. Each is one
     // aligned word, and either value is valid for an allocation that another thread makes meanwhile.
-    unsafe {
-        mi_option_set_default(option, value);
-        mi_option_get(option)
-    }
+    unsafe { mi_option_set_default(option, value) };
+    mimalloc::option_get(option)
 }
 
 /// Keeps glibc from reserving 64 MiB for each thread. Only C code uses its heap.

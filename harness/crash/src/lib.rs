@@ -195,7 +195,7 @@ impl Program {
 pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     let (screen, interrupt) = (Screen::new(), Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?);
     let store = Store::prepare(&store.join(CRASH_TESTS))?;
-    let dir = store.create_run(jiff::Zoned::now().datetime(), config.seed)?.path().to_owned();
+    let dir = store.create_run(jiff::ZonedDateTime::now().datetime(), config.seed)?.path().to_owned();
     let _lock = lock(&dir);
     let mut summary = Summary::new(config, dir.clone());
     let tested = record_and_search((config, &screen, &interrupt), &mut summary);

@@ -77,7 +77,7 @@ impl<'a> Session<'a> {
         stop: &'a Latch,
     ) -> anyhow::Result<Self> {
         let seed = plan.settings.seed;
-        let dir = Store::prepare(store)?.create_run(jiff::Zoned::now().datetime(), seed)?;
+        let dir = Store::prepare(store)?.create_run(jiff::ZonedDateTime::now().datetime(), seed)?;
         if !workloads.is_empty() {
             dir.write_workload(&histories::record_of(workloads))?;
         }

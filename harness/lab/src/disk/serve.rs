@@ -7,13 +7,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite,
-    ReplyXattr, Request, TimeOrNow, WriteFlags,
+    FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    IoctlFlags, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyStatfs,
+    ReplyWrite, ReplyXattr, Request, SecurityContext, SetAttr, TimeOrNow, Whence, WriteFlags, XattrFlags,
 };
 use nix::errno::Errno;
 use nix::libc;
@@ -55,7 +55,7 @@ impl FuseDisk {
         }
     }
 
-    fn create_and_open(&self, request: &Request, change: &Change, flags: i32, reply: ReplyCreate) {
+    fn create_and_open(&self, request: &Request, change: &Change, flags: OpenFlags, reply: ReplyCreate) {
         let (created, mut state) = (self.0.change(request.pid(), change), self.state());
         match created.and_then(|applied| attributes(&state.tree, applied.newest)) {
             Ok(attributes) => {
@@ -99,12 +99,17 @@ fn attributes(tree: &Tree, ino: u64) -> Result<FileAttr, Errno> {
     })
 }
 
-fn handle(state: &mut State, ino: INodeNo, flags: i32) -> FileHandle {
-    if flags & libc::O_ACCMODE != libc::O_RDWR {
+fn handle(state: &mut State, ino: INodeNo, flags: OpenFlags) -> FileHandle {
+    if flags.0 & libc::O_ACCMODE != libc::O_RDWR {
         return FileHandle(0);
     }
     *state.mappable.entry(ino.0).or_default() += 1;
     MAPPABLE
+}
+
+/// Returns `st_mode` for a file type, such as `S_IFDIR`, and its permissions.
+fn mode_of(kind: u32, permissions: Mode) -> u32 {
+    kind | u32::from(permissions.bits())
 }
 
 fn file_type(inode: &Inode) -> FileType {
@@ -166,6 +171,8 @@ impl Filesystem for FuseDisk {
         let _ = config.set_max_background(BACKGROUND_MAX);
         // Otherwise the kernel asks for the attribute `security.capability` before every write.
         let _ = config.add_capabilities(InitFlags::FUSE_HANDLE_KILLPRIV_V2);
+        // Otherwise a direct write that fills the disk fails with `EIO`, instead of being short.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         Ok(())
     }
 
@@ -188,21 +195,13 @@ impl Filesystem for FuseDisk {
         &self,
         request: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
-        _fh: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
+        changes: SetAttr,
+        _: Option<FileHandle>,
         _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr { mode, uid, gid, size, atime, mtime, .. } = changes;
+        let mode = mode.map(|mode| mode.bits().into());
         // A truncation sets the times by itself.
         let time = |time: Option<TimeOrNow>| match time.filter(|_| size.is_none())? {
             TimeOrNow::SpecificTime(time) => Some(time.into()),
@@ -222,12 +221,14 @@ impl Filesystem for FuseDisk {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
+        mode: Mode,
+        _umask: Mode,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let change = Change::MakeNode { parent: parent.0, name: name.to_owned(), mode: mode | libc::S_IFDIR };
+        let change =
+            Change::MakeNode { parent: parent.0, name: name.to_owned(), mode: mode_of(libc::S_IFDIR, mode) };
         self.add(request, &change, (parent, name), reply);
     }
 
@@ -236,16 +237,21 @@ impl Filesystem for FuseDisk {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
+        kind: FileType,
+        mode: Mode,
+        _umask: Mode,
         _device: u32,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        if matches!(mode & libc::S_IFMT, libc::S_IFBLK | libc::S_IFCHR) {
-            return reply.error(self.refuse("mknod of a device", Errno::EPERM));
-        }
-        let change = Change::MakeNode { parent: parent.0, name: name.to_owned(), mode };
+        let kind = match kind {
+            FileType::RegularFile => libc::S_IFREG,
+            FileType::NamedPipe => libc::S_IFIFO,
+            FileType::Socket => libc::S_IFSOCK,
+            _ => return reply.error(self.refuse("mknod of a device", Errno::EPERM)),
+        };
+        let change = Change::MakeNode { parent: parent.0, name: name.to_owned(), mode: mode_of(kind, mode) };
         self.add(request, &change, (parent, name), reply);
     }
 
@@ -256,6 +262,7 @@ impl Filesystem for FuseDisk {
         name: &OsStr,
         target: &Path,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let change = Change::Symlink { parent: parent.0, name: name.to_owned(), target: target.into() };
@@ -281,11 +288,15 @@ impl Filesystem for FuseDisk {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let change =
-            Change::Allocate { ino: ino.0, offset: to_usize(offset), length: to_usize(length), mode };
+        let change = Change::Allocate {
+            ino: ino.0,
+            offset: to_usize(offset),
+            length: to_usize(length),
+            mode: mode.bits(),
+        };
         done(self.change(request, &change), reply);
     }
 
@@ -325,14 +336,19 @@ impl Filesystem for FuseDisk {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
-        flags: i32,
+        mode: Mode,
+        _umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let change = Change::Create { parent: parent.0, name: Some(name.to_owned()), mode };
+        let change = Change::Create {
+            parent: parent.0,
+            name: Some(name.to_owned()),
+            mode: mode_of(libc::S_IFREG, mode),
+        };
         self.create_and_open(request, &change, flags, reply);
     }
 
@@ -340,14 +356,16 @@ impl Filesystem for FuseDisk {
         &self,
         request: &Request,
         parent: INodeNo,
-        mode: u32,
-        _umask: u32,
-        flags: i32,
+        mode: Mode,
+        _umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        self.create_and_open(request, &Change::Create { parent: parent.0, name: None, mode }, flags, reply);
+        let change = Change::Create { parent: parent.0, name: None, mode: mode_of(libc::S_IFREG, mode) };
+        self.create_and_open(request, &change, flags, reply);
     }
 
     fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
@@ -356,7 +374,7 @@ impl Filesystem for FuseDisk {
             return reply.error(code(error));
         }
         state.tree.opened(ino.0);
-        reply.opened(handle(&mut state, ino, flags.0), OPEN_FLAGS);
+        reply.opened(handle(&mut state, ino, flags), OPEN_FLAGS);
     }
 
     fn release(
@@ -455,12 +473,22 @@ impl Filesystem for FuseDisk {
         reply.ok();
     }
 
-    fn lseek(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
-        let (tree, offset) = (&self.state().tree, usize::try_from(offset).ok());
-        let found =
-            tree.file(ino.0).ok().and_then(|file| file.blocks().seek(offset?, whence == libc::SEEK_DATA));
-        match found.and_then(|offset| i64::try_from(offset).ok()) {
-            Some(offset) => reply.offset(offset),
+    fn lseek(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        whence: Whence,
+        reply: ReplyLseek,
+    ) {
+        let tree = &self.state().tree;
+        match tree
+            .file(ino.0)
+            .ok()
+            .and_then(|file| file.blocks().seek(to_usize(offset), whence == Whence::Data))
+        {
+            Some(offset) => reply.offset(offset as u64),
             None => reply.error(fuser::Errno::ENXIO),
         }
     }
@@ -471,8 +499,9 @@ impl Filesystem for FuseDisk {
         ino: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _position: u32,
+        _kill_sgid: bool,
         reply: ReplyEmpty,
     ) {
         if let Err(error) = check_namespace(name) {
@@ -480,7 +509,10 @@ impl Filesystem for FuseDisk {
             return reply.error(if is_acl { self.refuse("setting an ACL", error) } else { code(error) });
         }
         let (name, value) = (name.to_owned(), Some(value.to_vec()));
-        done(self.change(request, &Change::SetExtended { ino: ino.0, name, value, flags }), reply);
+        done(
+            self.change(request, &Change::SetExtended { ino: ino.0, name, value, flags: flags.bits() }),
+            reply,
+        );
     }
 
     fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
