@@ -3,9 +3,10 @@
 //! A node lives and dies as a unit: when one of the processes that the harness started exits, the rest are
 //! killed. Only a fault can take one away and bring it back (`single`).
 
+mod life;
 mod single;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
@@ -24,6 +25,8 @@ use ordeal_lab::router::{Router, Supervisor};
 use ordeal_lab::tracer::{Tracer, has_exited};
 use ordeal_system::{FatalSignal, System};
 
+pub(super) use self::life::ExitAllowance;
+use self::life::{Incarnation, Life};
 use super::crash::{Crash, Source};
 use super::log::NodeLog;
 use super::log_files::LogFiles;
@@ -49,8 +52,6 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 const ATTRIBUTION_WINDOW: Duration = Duration::from_secs(10);
 /// The same in multiples of the first start, if that is longer.
 const ATTRIBUTION_STARTS: u32 = 4;
-/// How long any node may take for an exit that it began just before a fault ended.
-const EXIT_LAG_MAX: Duration = Duration::from_secs(2);
 
 /// The processes of a node, through all of its starts.
 pub(super) struct Process {
@@ -68,61 +69,6 @@ pub(super) struct Process {
     tracer: OnceLock<Arc<Tracer>>,
 }
 
-struct Life {
-    state: NodeState,
-    /// Counts the node's starts.
-    generation: u64,
-    /// Unexpected exits, oldest first.
-    crashes: Vec<Crash>,
-    /// How long each of the latest starts lasted, as far back as all of them ended in a crash.
-    crashed_after: Vec<Duration>,
-    /// How long the latest start lasted that has ended, if the node exited by itself and that was no crash.
-    exited_after: Duration,
-    /// Whether an external system's files were corrupted. It may then stop or refuse to start at any time.
-    corrupted: bool,
-    /// Whether its files are on a simulated disk, and only the node itself has ever changed them.
-    has_intact_files: bool,
-    /// How long after a fault its exit is still attributed to that fault.
-    attribution_window: Duration,
-    /// An allowance that applies from the next start.
-    next_allowance: Option<ExitAllowance>,
-    current: Incarnation,
-}
-
-/// State that is reset at each start.
-#[derive(Default)]
-struct Incarnation {
-    /// The processes that the harness started, the main one first.
-    roots: Vec<i32>,
-    /// The same until they are reaped, unless a router has them.
-    children: Vec<Child>,
-    /// Present until one of them has exited.
-    watchers: Option<Watchers>,
-    halted: Option<single::Halted>,
-    /// Those that a fault has killed on their own.
-    ignored_exits: BTreeSet<i32>,
-    /// The processes that were sent SIGKILL.
-    killed: BTreeSet<i32>,
-    /// The signal with which the harness asked the node to exit.
-    requested_signal: Option<Signal>,
-    allowances: BTreeSet<ExitAllowance>,
-    /// When each earlier allowance was withdrawn.
-    withdrawn: BTreeMap<ExitAllowance, Instant>,
-    allowed_until: Option<Instant>,
-    /// Whether the node may exit with an error code instead of becoming ready.
-    may_refuse: bool,
-    /// Whether the node exited because of an injected fault.
-    failed_stop: bool,
-    /// The position of its crash among the node's.
-    crash: Option<usize>,
-    /// Whether it was killed because it never became ready.
-    hung: bool,
-    started: Option<Instant>,
-    /// When it began to listen, on the clock of file times.
-    serving_since: Option<SystemTime>,
-    ended: Option<ExitStatus>,
-}
-
 /// The channels on which the threads that watch a node's processes report.
 #[derive(Clone)]
 struct Watchers {
@@ -132,22 +78,6 @@ struct Watchers {
     open: mpsc::Sender<()>,
     /// The pid of a process that has exited.
     exited: mpsc::Sender<i32>,
-}
-
-/// An injected fault that allows a node to exit. An external system may also abort; other nodes must use
-/// an exit code, since an abort means a panic. No fault excuses a [`FatalSignal`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ExitAllowance {
-    /// Its disk fails or is full.
-    Disk,
-    /// It is out of memory or descriptors. This also allows an abort.
-    Resources,
-    /// A sync or another call has failed. The node may notice that at any time until it restarts.
-    FailedSync,
-    /// It was removed from the cluster, or runs on outdated files. It is not restarted if it exits.
-    Discarded,
-    /// No fault: the system relies on a service manager to start it again.
-    Restarts,
 }
 
 impl Process {
@@ -776,41 +706,6 @@ impl Supervisor for Process {
 
     fn exited(self: Arc<Self>, child: Child) {
         self.reap(Some(child), 0);
-    }
-}
-
-impl Life {
-    fn begin(&mut self, roots: Vec<i32>, may_refuse: bool) {
-        self.state = NodeState::Up { pid: roots[0] };
-        self.generation += 1;
-        let allowances = BTreeSet::from_iter(self.next_allowance.take());
-        let started = Some(Instant::now());
-        self.current = Incarnation { roots, may_refuse, allowances, started, ..Incarnation::default() };
-    }
-
-    /// Returns the crash of the current start, which is recorded with `cause` if it is new.
-    fn crash(&mut self, node: NodeId, cause: &str) -> &mut Crash {
-        let at = *self.current.crash.get_or_insert_with(|| {
-            self.crashes.push(Crash::new(node, cause.to_owned()));
-            self.crashes.len() - 1
-        });
-        &mut self.crashes[at]
-    }
-
-    fn is_exit_allowed(&self) -> bool {
-        let Incarnation { may_refuse, allowed_until, .. } = &self.current;
-        self.corrupted
-            || *may_refuse
-            || self.current.allowances_now().next().is_some()
-            || allowed_until.is_some_and(|until| Instant::now() < until)
-    }
-}
-
-impl Incarnation {
-    /// Returns the allowances that cover an exit which ends now.
-    fn allowances_now(&self) -> impl Iterator<Item = ExitAllowance> {
-        let recent = self.withdrawn.iter().filter(|(_, at)| at.elapsed() < EXIT_LAG_MAX);
-        self.allowances.iter().chain(recent.map(|(allowance, _)| allowance)).copied()
     }
 }
 

@@ -33,6 +33,7 @@ pub mod secrets;
 mod setup;
 mod setup_report;
 mod socket;
+mod source;
 mod start;
 pub mod states;
 mod status;
@@ -61,8 +62,7 @@ use ordeal_lab as lab;
 use ordeal_lab::image::Image;
 use ordeal_lab::net::kernel::node_at;
 use ordeal_lab::{LabKind, NetChoice};
-use ordeal_output::exit::Explanation;
-use ordeal_output::secrets::{mark, mask_table, require, restore_table};
+use ordeal_output::secrets::{mark, mask_table, require};
 use serde::Serialize;
 
 pub use self::client::process::encode as encode_request;
@@ -75,6 +75,7 @@ use self::node_values::NodeValues;
 pub use self::relocation::relocate;
 pub use self::roles::Condition;
 use self::roles::Layout;
+use self::source::{explain, load_file};
 pub use self::start::write_all;
 use self::status::ProbeClients;
 use self::template::{Hosts, MissingProgram, Scope};
@@ -113,7 +114,6 @@ pub const HTTP_EXAMPLE: [(&str, &str); 3] = [
 /// The name of the system file in a run, cluster or example directory.
 pub const FILE_NAME: &str = "system.toml";
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Leaders often wait to hand over to peers that are stopping too.
@@ -741,61 +741,6 @@ impl System for ExternalSystem {
     fn external(&self) -> Option<&ExternalSystem> {
         Some(self)
     }
-}
-
-/// Loads what `name` stands for. Also returns the directory that its relative paths start from.
-fn load_file(name: &str, set: &[String]) -> anyhow::Result<(SystemFile, PathBuf)> {
-    let parse = |text: &str| SystemFile::parse(text, text).map_err(|error| explain(&error, name, false));
-    if let Some((_, text)) = PRESETS.iter().find(|(preset, _)| *preset == name) {
-        return Ok((parse(text)?, std::env::current_dir()?));
-    }
-    let path = Path::new(name);
-    let load_compose = || compose::load(path, set).map_err(|error| explain(&error, name, true));
-    if path.is_dir() && !path.join(FILE_NAME).exists() {
-        return load_compose();
-    }
-    let (text, target) = read(path).map_err(|error| {
-        let presets = PRESETS.map(|(preset, _)| preset).join(", ");
-        anyhow!("{error}\nhint: name a system file, a compose file or a preset: {presets}")
-            .context(InvalidFile(name.to_owned()))
-    })?;
-    // Either a link or its target may have the name that tells.
-    if path.is_file() && (compose::is_compose(path, &text) || compose::is_compose(&target, &text)) {
-        return load_compose();
-    }
-    Ok((parse(&with_secrets(text))?, target.parent().unwrap_or(&target).to_owned()))
-}
-
-/// Restores the secrets of a stored system file. Any other text stays as it is, so that errors name the right line.
-fn with_secrets(text: String) -> String {
-    if require(&text).is_ok() {
-        return text;
-    }
-    let Ok(mut table) = text.parse() else { return text };
-    restore_table(&mut table);
-    table.to_string()
-}
-
-/// Reads a file, or the system file in a directory. Returns its text, and its path without links.
-fn read(path: &Path) -> anyhow::Result<(String, PathBuf)> {
-    let path = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() }.canonicalize()?;
-    Ok((read_text(&path)?, path))
-}
-
-fn read_text(path: &Path) -> anyhow::Result<String> {
-    let meta = path.metadata()?;
-    ensure!(meta.is_file() && meta.len() <= FILE_BYTES_MAX, "expected a regular file of at most 1 MiB");
-    ordeal_history::text::decode(&fs::read(path)?).ok().context("the file must be encoded as UTF-8 or UTF-16")
-}
-
-/// Gives a mistake in a file its context, and a hint unless it has one.
-fn explain(error: &anyhow::Error, name: &str, is_compose: bool) -> anyhow::Error {
-    let hint = match is_compose {
-        _ if !Explanation::of(error).hints.is_empty() => "",
-        true => "\nhint: docs/containers.md describes what a compose file may contain",
-        false => "\nhint: docs/systems.md describes the keys of a system file",
-    };
-    anyhow!("{error:#}{hint}").context(InvalidFile(name.to_owned()))
 }
 
 /// Returns the addresses at which the nodes reach each other.

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use ordeal_base::text::printable;
 
 use super::variables::Variables;
-use crate::external::read_text;
+use crate::external::source::read_text;
 
 /// The names that Docker looks for in a directory, in its order of preference.
 const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];

@@ -13,7 +13,7 @@ use super::merge::Compose;
 use super::values::{Object, is_off, strings, text};
 use super::variables::Variables;
 use super::yaml::{self, Parsed};
-use crate::external::read_text;
+use crate::external::source::read_text;
 
 pub(super) struct Project {
     /// Docker's project name, with which the names of its images, containers and networks begin.

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::env_file::{self, Assigned, Format};
 use super::values::TEXT_BYTES_MAX;
-use crate::external::read_text;
+use crate::external::source::read_text;
 
 const NESTING_MAX: usize = 32;
 /// The least that reading a file takes from the budget, so that a list of empty files ends too.
