@@ -181,7 +181,6 @@ enum SyncWhen {
 }
 
 /// Executes the command, in a process whose allocator is set up by `fit_allocator`.
-#[must_use]
 pub fn run(args: NodeArgs, fit_allocator: FitAllocator) -> ExitCode {
     let allocator = Allocator::fit(fit_allocator);
     match args.command {

@@ -187,7 +187,7 @@ impl<'a> Scorer<'a> {
 
         let summary: Value = serde_json::from_slice(&fs::read(stdout)?).unwrap_or_default();
         let exit = status.and_then(|status| status.code());
-        let stderr = String::from_utf8_lossy(&fs::read(stderr)?).into_owned();
+        let stderr = String::from_utf8_lossy_owned(fs::read(stderr)?);
         let detail = summary["findings"][0]["what"]
             .as_str()
             .or(status.is_none().then_some("killed after --run-timeout"))

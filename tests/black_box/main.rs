@@ -134,7 +134,7 @@ struct CommandOutput {
 
 fn execute(command: &mut Command) -> CommandOutput {
     let Output { status, stdout, stderr } = command.output().expect("the binary starts");
-    let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+    let text = |bytes: Vec<u8>| String::from_utf8_lossy_owned(bytes);
     CommandOutput { code: status.code(), stdout: text(stdout), stderr: text(stderr) }
 }
 

@@ -135,7 +135,7 @@ async fn client(
             return;
         }
         let outcome = if settings.reads {
-            connection.get(key.as_bytes()).await.and_then(|found| found.then_some(()).ok_or("absent".into()))
+            connection.get(key.as_bytes()).await.and_then(|found| found.ok_or("absent".into()))
         } else {
             connection.put(key.as_bytes(), &value).await
         };

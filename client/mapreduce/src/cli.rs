@@ -199,7 +199,6 @@ struct StoreArgs {
 }
 
 /// Executes the command.
-#[must_use]
 pub fn run(args: MrArgs) -> ExitCode {
     let result = match args.command {
         Command::Run { job, workers, memory, store } => {

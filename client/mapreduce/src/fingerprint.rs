@@ -122,7 +122,7 @@ pub(crate) fn dependencies(command: &OsStr, dir: &Path, environment: &Environmen
             if is_code && metadata.len() <= SCRIPT_BYTES_MAX {
                 let script = fs::read(&path).ok().filter(|bytes| !bytes.contains(&0));
                 let parent = || path.parent().map(Path::to_owned);
-                texts.extend(script.map(|bytes| (String::from_utf8_lossy(&bytes).into_owned(), parent())));
+                texts.extend(script.map(|bytes| (String::from_utf8_lossy_owned(bytes), parent())));
             }
             found.push(Dependency { path, is_program: is_code && is_command });
         }
@@ -193,7 +193,7 @@ fn expand_variables(text: &str, dir: &Path, environment: &Environment) -> String
     let mut pieces = text.split('$');
     let mut expanded = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        let piece = piece.strip_prefix('{').unwrap_or(piece);
+        let piece = piece.trim_prefix('{');
         let rest = piece.trim_start_matches(is_in_variable_name);
         let value = match &piece[..piece.len() - rest.len()] {
             "" => None,
@@ -201,7 +201,7 @@ fn expand_variables(text: &str, dir: &Path, environment: &Environment) -> String
             name => environment.get(name),
         };
         expanded += &value.unwrap_or_default().to_string_lossy();
-        expanded += rest.strip_prefix('}').unwrap_or(rest);
+        expanded += rest.trim_prefix('}');
     }
     expanded
 }

@@ -211,7 +211,6 @@ impl From<Exit> for ExitCode {
 }
 
 /// Runs a command on the process's own standard streams.
-#[must_use]
 pub fn run(args: KvArgs) -> ExitCode {
     let terminals = Terminals { stdout: io::stdout().is_terminal(), stderr: io::stderr().is_terminal() };
     execute_with(args, terminals, &mut io::stdin(), &mut io::stdout(), &mut io::stderr()).into()

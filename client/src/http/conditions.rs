@@ -139,7 +139,7 @@ impl Tags {
         loop {
             text = text.trim_start_matches([',', ' ', '\t']);
             let is_weak = text.starts_with("w/");
-            let (tag, rest) = text.strip_prefix("w/").unwrap_or(text).strip_prefix('"')?.split_once('"')?;
+            let (tag, rest) = text.trim_prefix("w/").strip_prefix('"')?.split_once('"')?;
             versions.extend(parse_version(tag).filter(|_| is_weak_allowed || !is_weak));
             text = rest.trim_end_matches([',', ' ', '\t']);
             if text.is_empty() {

@@ -323,7 +323,7 @@ fn split_target(target: &str) -> Result<(Option<&str>, &str), ReadError> {
 /// Whether the text is a host with an optional port (RFC 3986 §3.2).
 fn is_host(text: &str) -> bool {
     let (name, port) = text.rsplit_once(':').filter(|_| !text.ends_with(']')).unwrap_or((text, ""));
-    let literal = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
+    let literal = name.strip_circumfix('[', ']');
     let is_allowed = |byte: u8| {
         byte.is_ascii_alphanumeric()
             || b"-._~%!$&'()*+,;=".contains(&byte)

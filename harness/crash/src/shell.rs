@@ -91,7 +91,7 @@ impl Shell<'_> {
                 std::thread::sleep(EXIT_POLL);
             }
         };
-        Ok(Exit { status, log: String::from_utf8_lossy(&log).into_owned() })
+        Ok(Exit { status, log: String::from_utf8_lossy_owned(log) })
     }
 
     fn spawn(self, log: PipeWriter) -> io::Result<Processes> {

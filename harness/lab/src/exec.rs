@@ -54,7 +54,6 @@ pub struct LabExecArgs {
 }
 
 /// Runs `lab-exec`. Call it before any thread starts.
-#[must_use]
 pub fn run(args: LabExecArgs) -> ExitCode {
     ExitCode::from(execute(args.words))
 }

@@ -61,7 +61,7 @@ impl Words<'_> {
 
     fn named(&self, word: &str) -> Option<Vec<NodeId>> {
         let names = self.names.filter(|_| self.keyword_at != Some(self.position()))?;
-        let quoted = word.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let quoted = word.strip_circumfix('"', '"');
         let mut nodes = names.find(quoted.or(Some(word).filter(|word| !is_reserved(word)))?)?;
         nodes.retain(|&node| !names.is_job(node));
         Some(nodes).filter(|nodes| !nodes.is_empty())

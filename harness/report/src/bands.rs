@@ -114,7 +114,7 @@ fn name_of_note(kind: &str, value: &str) -> String {
     match kind {
         _ if value == "nil" => kind.to_owned(),
         "fault" => {
-            let inner = plain.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(&plain);
+            let inner = plain.strip_circumfix('[', ']').unwrap_or(&plain);
             head(inner.trim_start_matches(':'), NOTE_CHARS)
         }
         _ => head(&format!("{kind} {plain}"), NOTE_CHARS),

@@ -196,8 +196,8 @@ fn is_heartbeat(kind: &str) -> bool {
 /// Splits a body, which may be cut short, into its type and its fields without message ids or quotes.
 fn abbreviate(body: &str) -> (String, String) {
     let text = body.replace("\": ", ":").replace(", ", ",").replace('"', "");
-    let text = text.strip_prefix('{').unwrap_or(&text);
-    let mut parts = Vec::from_iter(text.strip_suffix('}').unwrap_or(text).split(','));
+    let text = text.trim_prefix('{');
+    let mut parts = Vec::from_iter(text.trim_suffix('}').split(','));
     let kind =
         parts.iter().position(|part| part.starts_with("type:")).map(|at| &parts.remove(at)["type:".len()..]);
     parts.retain(|part| !part.starts_with("msg_id:") && !part.starts_with("in_reply_to:"));

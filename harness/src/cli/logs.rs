@@ -258,7 +258,7 @@ fn is_starting(run: &RunDir) -> bool {
 }
 
 fn parse_around(text: &str) -> Result<Around, String> {
-    match text.strip_prefix('#').unwrap_or(text).parse() {
+    match text.trim_prefix('#').parse() {
         Ok(id) => Ok(Around::Operation(id)),
         Err(_) => time::moment(text)
             .map(Around::Time)

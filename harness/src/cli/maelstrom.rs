@@ -220,7 +220,7 @@ pub(super) fn workloads() -> impl TypedValueParser<Value = WorkloadName> {
 
 /// Parses `12` or `2n`. Returns the number, and whether it is per node.
 fn concurrency(text: &str) -> Result<(u32, bool), String> {
-    let digits = text.strip_suffix('n').unwrap_or(text);
+    let digits = text.trim_suffix('n');
     let count = digits.parse().ok().filter(|count| *count > 0);
     Ok((count.ok_or("expected a positive number like 10, or one per node like 2n")?, digits != text))
 }

@@ -94,7 +94,6 @@ impl HarnessCommand {
     pub const HELP_HEADINGS: &[&str] = &ordeal_plan::headings::ALL;
 
     /// Runs the command and returns its exit code.
-    #[must_use]
     pub fn execute(self) -> ExitCode {
         let result = match self {
             HarnessCommand::Run(args) => run::execute(&args),

@@ -12,12 +12,17 @@ use super::{CommandResult, Failure, set_up_error};
 
 /// Prints a result and returns `code` as the exit code.
 pub(super) fn print(text: &str, code: u8) -> CommandResult {
+    print_part(text)?;
+    Ok(ExitCode::from(code))
+}
+
+/// Prints a part of a result, after which the command goes on.
+pub(super) fn print_part(text: &str) -> Result<(), Failure> {
     // Keys, values and node names come from files and servers.
     let text = secrets::mask(text).split('\n').map(printable).collect::<Vec<_>>().join("\n");
     let mut stdout = io::stdout().lock();
     let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
-    ignore_closed_pipe(written).context("write the result").map_err(set_up_error)?;
-    Ok(ExitCode::from(code))
+    ignore_closed_pipe(written).context("write the result").map_err(set_up_error)
 }
 
 /// Like [`print()`], as one line of JSON.

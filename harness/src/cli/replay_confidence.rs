@@ -72,7 +72,7 @@ impl Trial {
 
     /// Returns the exit code, the JSON and a sentence.
     pub(super) fn conclude(&self) -> (u8, Conclusion, String) {
-        let chance_of_luck = Some(self.luck()).filter(|_| !self.has_failed);
+        let chance_of_luck = (!self.has_failed).then(|| self.luck());
         let evidence =
             format!("{} replays passed, and the chance of luck is {}", self.passed, percent(self.luck()));
         let (exit, verdict, reason) = match chance_of_luck {

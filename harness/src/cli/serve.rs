@@ -8,7 +8,7 @@ use clap::Args;
 use ordeal_client::audience::Audience;
 use ordeal_output::progress::say;
 
-use super::output::print;
+use super::output::print_part;
 use super::{CommandResult, DEFAULT_RUNS, input_error, set_up_error};
 use crate::nightly::store::DEFAULT_STORE;
 use crate::serve::Root;
@@ -50,7 +50,7 @@ pub(super) fn execute(args: &ServeArgs) -> CommandResult {
         })
         .map_err(set_up_error)?;
     let address = listener.local_addr().map_err(set_up_error)?;
-    print(&format!("http://{address}/\n"), 0)?;
+    print_part(&format!("http://{address}/\n"))?;
     let dirs = Vec::from_iter(root.dirs().map(|dir| dir.display().to_string()));
     say(&format!("serving {}; Ctrl-C ends it", dirs.join(" and ")));
     crate::serve::run(&listener, Audience::of(address, args.share), root)

@@ -3,7 +3,6 @@
 //! A search gives up by itself, but reading, the rules and the explanations do not. So a second thread watches the
 //! clock and the memory of the process. A thread cannot be killed, so past a limit the process has to end.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
@@ -60,11 +59,7 @@ impl Watchdog {
     }
 
     /// Runs `work`. Past a limit, `end` gets the reason on another thread, and must end the process.
-    pub(super) fn watch<T>(
-        self,
-        work: impl FnOnce() -> T,
-        end: impl FnOnce(String) -> Infallible + Send,
-    ) -> T {
+    pub(super) fn watch<T>(self, work: impl FnOnce() -> T, end: impl FnOnce(String) -> ! + Send) -> T {
         // The allocator keeps what an earlier file used, so all files share the first baseline.
         static BASELINE_BYTES: OnceLock<usize> = OnceLock::new();
         let status = File::open("/proc/self/status").ok();

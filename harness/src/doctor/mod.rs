@@ -95,7 +95,6 @@ pub enum State {
 }
 
 /// Examines the machine and prints the result; the exit code is 0 if `ordeal run` can run.
-#[must_use]
 pub fn run(args: &DoctorArgs) -> ExitCode {
     let mut report = doctor();
     if let Some(name) = &args.system {

@@ -4,7 +4,6 @@
 //! so anything that a user adds survives. Symbolic links are never followed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -13,7 +12,8 @@ use ordeal_output::secrets;
 use ordeal_report::repeat::{self, NightLink};
 use ordeal_report::shrunk;
 use ordeal_results::artifacts::{RunDir, SHRUNK_RUN};
-use walkdir::WalkDir;
+use walkdir::os::unix::MetadataExt;
+use walkdir::{Metadata, WalkDir};
 
 use super::nights;
 use super::record::{EXAMPLES_MAX, Record};
@@ -162,8 +162,8 @@ fn is_in_image(path: &Path) -> bool {
 
 /// The disk space of a file or a tree.
 pub(super) fn size(path: &Path) -> u64 {
-    let entries = walk(path).into_iter().map(|(_, metadata)| metadata);
-    entries.chain(path.symlink_metadata()).map(|metadata| allocated(&metadata)).sum()
+    let entries = WalkDir::new(path).follow_root_links(false).into_iter().flatten();
+    entries.filter_map(|entry| entry.metadata().ok()).map(|metadata| allocated(&metadata)).sum()
 }
 
 fn is_node_data(path: &Path) -> bool {
@@ -188,7 +188,7 @@ fn remove(dir: &Path, select: impl Fn(&Path) -> bool) -> u64 {
     freed
 }
 
-fn owned(dir: &Path) -> Vec<(PathBuf, fs::Metadata)> {
+fn owned(dir: &Path) -> Vec<(PathBuf, Metadata)> {
     let manifest = fs::read_to_string(dir.join(MANIFEST)).unwrap_or_default();
     let mut lines = manifest.lines();
     if dir.is_symlink() || lines.next().map(AsRef::as_ref) != dir.file_name() {
@@ -199,7 +199,7 @@ fn owned(dir: &Path) -> Vec<(PathBuf, fs::Metadata)> {
 }
 
 /// Lists a tree by relative path, parents first. Entries that vanish meanwhile are skipped.
-fn walk(root: &Path) -> Vec<(PathBuf, fs::Metadata)> {
+fn walk(root: &Path) -> Vec<(PathBuf, Metadata)> {
     let mut found = Vec::new();
     for entry in WalkDir::new(root).min_depth(1).into_iter().flatten() {
         if let (Ok(path), Ok(metadata)) = (entry.path().strip_prefix(root), entry.metadata()) {
@@ -209,7 +209,7 @@ fn walk(root: &Path) -> Vec<(PathBuf, fs::Metadata)> {
     found
 }
 
-fn allocated(metadata: &fs::Metadata) -> u64 {
+fn allocated(metadata: &Metadata) -> u64 {
     metadata.blocks() * 512
 }
 

@@ -114,7 +114,7 @@ pub(crate) fn read_own_cpu_time(dir: &Path) -> Option<Duration> {
 
 /// Reads the end of the stderr of a child whose output went to `dir`.
 pub(crate) fn read_stderr(dir: &Path) -> String {
-    String::from_utf8_lossy(&tail(&dir.join(STDERR), LOG_BYTES_MAX as u64).unwrap_or_default()).into_owned()
+    String::from_utf8_lossy_owned(tail(&dir.join(STDERR), LOG_BYTES_MAX as u64).unwrap_or_default())
 }
 
 /// Extracts the error message from the stderr of an `ordeal` command.

@@ -112,7 +112,7 @@ impl Drawing {
 
 impl Slots {
     fn take(&self) -> Option<Slot<'_>> {
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1)).ok()?;
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1)).ok()?;
         Some(Slot(self))
     }
 }

@@ -235,7 +235,8 @@ impl<R: Read> Events<R> {
     }
 
     fn note_torn_line(&mut self) {
-        let (number, bytes) = (self.number, self.line.len());
+        let number = self.number;
+        let bytes = self.line.len();
         self.warnings.push(format!(
             "line {number}: the last record is torn ({bytes} bytes without a line end) and is ignored"
         ));
@@ -308,7 +309,7 @@ pub(crate) fn header_of(path: &Path, line: &[u8]) -> Result<Header, ReadError> {
         column,
         detail: printable(&detail),
     };
-    let text = line.strip_suffix(b"\n").unwrap_or(line);
+    let text = line.trim_suffix(b"\n");
     let any: VersionOnly = serde_json::from_slice(text)
         .map_err(|error| invalid_header(error.column().max(1), message(&error)))?;
     if !(1..=FORMAT_VERSION).contains(&any.version) {

@@ -58,7 +58,6 @@ pub struct WalArgs {
 }
 
 /// Executes the command.
-#[must_use]
 pub fn run(args: &WalArgs) -> ExitCode {
     let findings = match Findings::of(args) {
         Ok(findings) => findings,

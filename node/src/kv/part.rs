@@ -108,7 +108,7 @@ impl Part {
         let changes = (1..self.len()).filter(|&at| self.tag(at - 1) < self.tag(at));
         let middle = changes.min_by_key(|at| at.abs_diff(self.len() / 2))?;
         let mut items: Vec<Option<Item>> = self.items.drain(..).map(Some).collect();
-        let slots: Vec<Slot> = self.slots.drain(..).collect();
+        let slots = self.slots.split_off(0);
         let mut in_order =
             slots.iter().filter_map(|slot| Some((slot.tag, items[slot.position as usize].take()?)));
         self.extend(in_order.by_ref().take(middle));

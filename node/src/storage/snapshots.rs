@@ -268,7 +268,7 @@ fn remove(path: &Path) -> Result<(), StorageError> {
 
 /// The last index of a finished snapshot of this group, by the name of its file.
 fn index_of(group: GroupId, name: &str) -> Option<u64> {
-    let (index, term) = name.strip_prefix(&format!("{group}-"))?.strip_suffix(".snap")?.split_once('-')?;
+    let (index, term) = name.strip_circumfix(&format!("{group}-"), ".snap")?.split_once('-')?;
     term.parse::<u64>().ok()?;
     index.parse().ok()
 }

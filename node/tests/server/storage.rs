@@ -98,7 +98,8 @@ impl Model {
         let (last, snapshot) = (self.last(), self.snapshot());
         match rng.random_range(0..10) {
             0 => {
-                let vote = Some(NodeId(rng.random_range(1..4))).filter(|_| rng.random_bool(0.5));
+                let candidate = NodeId(rng.random_range(1..4));
+                let vote = rng.random_bool(0.5).then_some(candidate);
                 persist.hard_state = Some(HardState { term: term + 1, vote });
             }
             1 if last.index > snapshot.index => {

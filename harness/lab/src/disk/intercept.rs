@@ -104,5 +104,5 @@ fn info(thread: u32, descriptor: u64, field: &str) -> Option<String> {
 }
 
 fn read(thread: u32, name: &str) -> Option<String> {
-    Some(String::from_utf8_lossy(&std::fs::read(format!("/proc/{thread}/{name}")).ok()?).into_owned())
+    Some(String::from_utf8_lossy_owned(std::fs::read(format!("/proc/{thread}/{name}")).ok()?))
 }

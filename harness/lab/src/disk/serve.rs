@@ -134,7 +134,7 @@ fn reply_xattr(bytes: Result<Vec<u8>, Errno>, room: u32, reply: ReplyXattr) {
 
 fn check_namespace(name: &OsStr) -> Result<(), Errno> {
     let is_known = XATTR_PREFIXES.iter().any(|prefix| name.as_bytes().starts_with(prefix.as_bytes()));
-    is_known.then_some(()).ok_or(Errno::EOPNOTSUPP)
+    is_known.ok_or(Errno::EOPNOTSUPP)
 }
 
 /// Returns the position of a directory entry. It does not change when other entries are removed, and the hash

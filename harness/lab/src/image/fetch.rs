@@ -93,7 +93,7 @@ fn pull(reference: &str, dir: &Path) -> anyhow::Result<PathBuf> {
 }
 
 fn local_name(reference: &str) -> &str {
-    reference.strip_prefix(LOCAL_PREFIX).unwrap_or(reference)
+    reference.trim_prefix(LOCAL_PREFIX)
 }
 
 /// skopeo takes a tag or a digest, but not both.

@@ -69,7 +69,7 @@ impl Program {
         }
         let Ok(memory) = memory else { return Inspection::Ignored };
         let refuse = |reason: &str| Inspection::Refused(format!("{name}: {reason}"));
-        let maps = String::from_utf8_lossy(&read("maps")).into_owned();
+        let maps = String::from_utf8_lossy_owned(read("maps"));
         if name == "java" || maps.contains("/libjvm.so") {
             return refuse("the JVM compiles its code as it runs, so there is no table of functions");
         }

@@ -26,7 +26,6 @@ mod tables;
 mod vault;
 
 use std::borrow::Cow;
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex};
 
@@ -60,14 +59,14 @@ pub fn mark(find: impl FnOnce(&mut Marks)) {
 }
 
 /// Reads the value of a flag or of a schedule's setting: restores its placeholders and marks its secrets.
-pub fn parse_flag(text: &str) -> Result<String, Infallible> {
+pub fn parse_flag(text: &str) -> Result<String, !> {
     let text = restore(text).into_owned();
     mark(|marks| marks.argument(&text));
     Ok(text)
 }
 
 /// Like [`parse_flag`], for a shell command, whose secrets are marked once its directory is known.
-pub fn parse_command(text: &str) -> Result<String, Infallible> {
+pub fn parse_command(text: &str) -> Result<String, !> {
     Ok(restore(text).into_owned())
 }
 
@@ -156,6 +155,6 @@ fn matcher() -> Arc<Matcher> {
 fn as_text<'a>(original: &'a str, changed: Cow<'_, [u8]>) -> Cow<'a, str> {
     match changed {
         Cow::Borrowed(_) => Cow::Borrowed(original),
-        Cow::Owned(bytes) => Cow::Owned(String::from_utf8_lossy(&bytes).into_owned()),
+        Cow::Owned(bytes) => Cow::Owned(String::from_utf8_lossy_owned(bytes)),
     }
 }

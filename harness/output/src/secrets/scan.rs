@@ -68,7 +68,7 @@ fn assignment(text: &str, name: Range<usize>) -> Option<Credential<'_>> {
     let is_line_start =
         text[..name.start].trim_end_matches([' ', '\t']).chars().next_back().is_none_or(|it| it == '\n');
     let name = &text[name];
-    let spaced = after.strip_prefix(['"', '\'']).unwrap_or(after).trim_start_matches([' ', '\t']);
+    let spaced = after.trim_prefix(['"', '\'']).trim_start_matches([' ', '\t']);
     let has_sign = spaced.starts_with(['=', ':']) && !spaced.starts_with("==") && !spaced.starts_with("://");
     let mut rest = if has_sign { spaced[1..].trim_start_matches([' ', '\t']) } else { spaced };
     // Without a sign, these forms assign: `--password x`, `PASSWORD 'x'`, `Bearer x`, and a line `requirepass x`.

@@ -109,7 +109,7 @@ impl Comparison {
         let reasons = Reasons::of(&entries.concat());
         for (side, entries) in entries.iter().enumerate() {
             for count in reasons.count(entries) {
-                self.errors.entry(count.reason.clone()).or_default()[side] = count.total();
+                self.errors.entry(count.reason).or_default()[side] = count.total();
             }
             for (function, latency) in latencies(entries) {
                 self.latency.entry(function).or_default()[side] = Some(latency);

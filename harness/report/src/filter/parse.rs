@@ -59,7 +59,7 @@ impl Filter {
             self.has_plain_times |= integer(text).is_some();
             duration(text)
         };
-        let numbers = |prefix: &str| range(&text, |text| integer(text.strip_prefix(prefix).unwrap_or(text)));
+        let numbers = |prefix: &str| range(&text, |text| integer(text.trim_prefix(prefix)));
         Ok(match field {
             "" if !is_quoted => Condition::Word(text),
             "" | "value" => Condition::Text(text.to_lowercase()),

@@ -66,7 +66,7 @@ pub(super) fn saved_files(dir: &RunDir) -> Vec<SavedFile> {
     let read = |path: &std::path::PathBuf| {
         let bytes = tail(path, TAIL_BYTES_MAX).ok()?;
         let name = path.file_name()?.to_string_lossy().into_owned();
-        Some(SavedFile { name, text: String::from_utf8_lossy(&bytes).into_owned() })
+        Some(SavedFile { name, text: String::from_utf8_lossy_owned(bytes) })
     };
     paths.iter().take(FILES_MAX).filter_map(read).collect()
 }

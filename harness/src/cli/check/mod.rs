@@ -48,7 +48,7 @@ use self::histories::Files;
 use self::origins::CitedOrigins;
 use self::total::Total;
 use super::input::{HistoryArgs, Subject, warn};
-use super::output::{print, print_json};
+use super::output::{json_lines, print, print_json, print_part};
 use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
 
 /// Holds the [`Total`] so far, for a process that continues after a file has exceeded a limit.
@@ -224,7 +224,7 @@ fn print_result(
     files: &Files<'_>,
     result: Result<Checked, Failure>,
     total: &mut Total,
-) -> CommandResult {
+) -> Result<(), Failure> {
     let Files { first: file, is_alone, .. } = *files;
     let failure = match result {
         Ok(checked) => {
@@ -232,9 +232,9 @@ fn print_result(
             total.add_verdict(checked.verdict);
             total.add_causes(Vec::from_iter(Cause::of_code(checked.exit)));
             return match (args.json, is_alone) {
-                (true, _) => print_json(&checked, 0),
-                (false, true) => print(&checked.text(args.verbose), 0),
-                (false, false) => print(&format!("{file}: {}\n", checked.line()), 0),
+                (true, _) => print_part(&json_lines([&checked])?),
+                (false, true) => print_part(&checked.text(args.verbose)),
+                (false, false) => print_part(&format!("{file}: {}\n", checked.line())),
             };
         }
         Err(failure) => failure,
@@ -246,14 +246,20 @@ fn print_result(
             _ => "not_judged",
         };
         let error = explain(&failure.error);
-        print_json(&CheckFailure { version: 1, file, verdict, exit: failure.cause.code(), error }, 0)?;
+        print_part(&json_lines([CheckFailure {
+            version: 1,
+            file,
+            verdict,
+            exit: failure.cause.code(),
+            error,
+        }])?)?;
     }
     if is_alone {
         return Err(failure);
     }
     say(&format!("error: {}", explain(&failure.error)));
     total.add_error(failure.cause);
-    if args.json { Ok(0.into()) } else { print(&format!("{file}: not checked: see the error\n"), 0) }
+    if args.json { Ok(()) } else { print_part(&format!("{file}: not checked: see the error\n")) }
 }
 
 /// Past a limit, this prints what is known of the file, and does not return.
@@ -271,8 +277,8 @@ fn check_within_limits(args: &CheckArgs, files: &Files<'_>, total: &Total) -> Re
         |reason| {
             let (checked, mut total) = (Checked::cut_short(&subject, &reason, started), total.clone());
             let failure = match print_result(args, files, Ok(checked), &mut total) {
-                Ok(_) if files.is_alone => std::process::exit(total.exit.into()),
-                Ok(_) => resume(&total),
+                Ok(()) if files.is_alone => std::process::exit(total.exit.into()),
+                Ok(()) => resume(&total),
                 Err(failure) => failure,
             };
             say(&format!("error: {}", explain(&failure.error)));

@@ -147,7 +147,7 @@ impl Report {
     /// `records` must not be empty. If `is_merged`, the newest night must have all of its shards.
     pub(crate) fn new(dir: &Path, records: &[Record], is_merged: bool) -> Report {
         let chronicle = Chronicle::of(records);
-        let running = running_record(dir, records).filter(|_| !is_merged);
+        let running = if is_merged { None } else { running_record(dir, records) };
         let nights =
             chronicle.nights.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged, running));
         Report::of(dir, &chronicle, nights.collect(), usize::MAX)
@@ -380,11 +380,16 @@ impl Report {
     /// Says where the time went.
     fn time_facts(&self) -> Vec<Fact> {
         let night = &self.night;
-        let (elapsed, budget) = (duration(night.elapsed_ms), duration(night.budget_ms));
+        let elapsed = duration(night.elapsed_ms);
+        let budget = duration(night.budget_ms);
         let shards = if night.shards > 1 { format!(" on {} shards", night.shards) } else { String::new() };
         let load_percent = night.load_percent;
         let mut facts = vec![("time", format!("{elapsed} of {budget}{shards}, {load_percent}% under load"))];
-        facts.extend(night.effort().filter(|_| night.has_runs()).map(|effort| ("effort", effort)));
+        if night.has_runs()
+            && let Some(effort) = night.effort()
+        {
+            facts.push(("effort", effort));
+        }
         if let Some(spent) = night.spent() {
             facts.push(("spent", spent));
         }
@@ -405,7 +410,8 @@ impl Night {
         let mut problems =
             Vec::from_iter(records.iter().flat_map(|record| problems(record, is_running(record))));
         let count = records[0].settings.shard.count;
-        for index in super::nights::missing_shards(records).into_iter().filter(|_| is_merged) {
+        let missing = if is_merged { super::nights::missing_shards(records) } else { Vec::new() };
+        for index in missing {
             problems.push(NightProblem {
                 code: Cause::SetUp.code(),
                 what: format!("shard {index}/{count} is missing"),
@@ -574,7 +580,8 @@ fn problems(record: &Record, is_running: bool) -> Vec<NightProblem> {
     match &record.state {
         State::Running => {
             let what = if is_running {
-                let (elapsed, budget) = (duration(record.elapsed_ms), duration(settings.budget_ms));
+                let elapsed = duration(record.elapsed_ms);
+                let budget = duration(settings.budget_ms);
                 format!("these are the results of the first {elapsed} of {budget}")
             } else if record.merged_ms.is_some() {
                 "the night had not ended when it was merged".to_owned()

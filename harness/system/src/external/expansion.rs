@@ -202,7 +202,7 @@ impl<'a> Tag<'a> {
         let mut depth = 0_usize;
         while let Some(letter) = template[at..].chars().next() {
             let rest = &template[at..];
-            if let Some(after) = rest.strip_prefix('-').unwrap_or(rest).strip_prefix(closer) {
+            if let Some(after) = rest.trim_prefix('-').strip_prefix(closer) {
                 return Ok(Tag { names, content_end: at, end: template.len() - after.len() });
             }
             let mut length = letter.len_utf8();

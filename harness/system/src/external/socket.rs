@@ -149,7 +149,7 @@ pub(super) fn read_line(reader: &mut impl BufRead) -> io::Result<String> {
     let mut line = Vec::new();
     let length = reader.take(MESSAGE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
     match line.pop() {
-        Some(b'\n') => Ok(String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(&line)).into_owned()),
+        Some(b'\n') => Ok(String::from_utf8_lossy(line.trim_suffix(b"\r")).into_owned()),
         _ if length < MESSAGE_BYTES_MAX => Err(closed()),
         _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a line is longer than 16 MiB")),
     }

@@ -78,7 +78,7 @@ impl Tail {
                 .resize(usize::try_from(end - self.offset).map_or(CHUNK_BYTES, |it| it.min(CHUNK_BYTES)), 0);
             let Ok(count @ 1..) = file.read_at(&mut buffer, self.offset) else { break };
             for piece in buffer[..count].split_inclusive(|byte| *byte == b'\n') {
-                let text = piece.strip_suffix(b"\n").unwrap_or(piece);
+                let text = piece.trim_suffix(b"\n");
                 self.partial.extend(&text[..text.len().min(self.line_bytes_max - self.partial.len())]);
                 if text.len() < piece.len() {
                     line(&std::mem::take(&mut self.partial));

@@ -535,14 +535,14 @@ fn word_form(word: &str, syntax: Syntax) -> Option<Form> {
 fn number(word: &str, syntax: Syntax) -> Option<Form> {
     let (sign, unsigned) = match word.strip_prefix('-') {
         Some(unsigned) => ("-", unsigned),
-        None => ("", word.strip_prefix('+').unwrap_or(word)),
+        None => ("", word.trim_prefix('+')),
     };
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let integer = |digits: &str| {
         let text = format!("{sign}{digits}");
         text.parse().map_or(Form::Number(text), Form::Int)
     };
-    let digits = unsigned.strip_suffix('N').unwrap_or(unsigned);
+    let digits = unsigned.trim_suffix('N');
     if is_digits(digits) {
         // Clojure reads `010` as 8, but its author may have meant 10.
         return (digits == "0" || !digits.starts_with('0')).then(|| integer(digits));

@@ -1,5 +1,6 @@
 //! EDN values, of which JSON is a subset, and their mapping to the text keys and values of a history.
 
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
 use std::fmt::{self, Write};
 
@@ -110,7 +111,7 @@ impl Form {
     pub(crate) fn to_value(&self) -> String {
         match self {
             Form::Text(text) if !looks_like_a_form(text) || Form::of_value(text) == *self => text.clone(),
-            Form::Int(number) => itoa::Buffer::new().format(*number).to_owned(),
+            Form::Int(number) => number.format_into(&mut NumBuffer::new()).to_owned(),
             form => format!("{form:#}"),
         }
     }

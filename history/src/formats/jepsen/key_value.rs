@@ -1,5 +1,6 @@
 //! Interprets Jepsen operations as reads, writes, appends and compare-and-sets on keys.
 
+use core::fmt::NumBuffer;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -288,7 +289,7 @@ impl Decoder {
 
     fn value(&self, form: &Form) -> Option<Value> {
         match (form, self.values) {
-            (Form::Int(number), _) => Some(itoa::Buffer::new().format(*number).into()),
+            (Form::Int(number), _) => Some(number.format_into(&mut NumBuffer::new()).into()),
             (Form::Nil, Values::FormsAndNil) => Some("nil".into()),
             (Form::Text(text), Values::FormsAndNil) if text.trim_matches(['"', '\\']) == "nil" => {
                 Some(form.to_string().into())

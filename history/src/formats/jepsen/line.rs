@@ -34,7 +34,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     pub(crate) fn of(form: &Form) -> Result<Kind, String> {
-        let kind = match form.name().map(|name| name.strip_prefix(':').unwrap_or(name)) {
+        let kind = match form.name().map(|name| name.trim_prefix(':')) {
             Some("invoke") => Kind::Invoke,
             Some("ok") => Kind::Ok,
             Some("fail") => Kind::Fail,
@@ -76,7 +76,7 @@ pub(crate) enum Function {
 
 impl Function {
     pub(crate) fn of(f: &Form) -> Function {
-        match f.name().map_or("", |name| name.strip_prefix(':').unwrap_or(name)) {
+        match f.name().map_or("", |name| name.trim_prefix(':')) {
             "read" | "get" | "r" | "final-read" => Function::Read,
             "write" | "put" | "w" => Function::Write,
             "cas" => Function::Cas,

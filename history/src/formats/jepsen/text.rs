@@ -112,7 +112,7 @@ fn log_message(text: &str) -> Option<&str> {
     let (at, _) =
         text.match_indices("jepsen.").find(|(at, _)| *at == 0 || text[..*at].ends_with([' ', '\t']))?;
     let message = text[at..].split_once([' ', '\t'])?.1.trim_start();
-    Some(message.strip_prefix("- ").unwrap_or(message))
+    Some(message.trim_prefix("- "))
 }
 
 /// Turns a line of `--logging-json` into a plain one.

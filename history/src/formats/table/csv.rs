@@ -3,6 +3,7 @@
 //! A cell has no type, so it is read as JSON if it is JSON, and as text otherwise. Lines above the header are skipped, and so
 //! are the headers of further files that were appended.
 
+use core::fmt::NumBuffer;
 use std::io::{Chain, Read};
 
 use ::csv::{ByteRecord, Reader, ReaderBuilder, Terminator};
@@ -14,7 +15,7 @@ use crate::formats::columns::{Columns, Role};
 use crate::formats::edn::parser::Syntax;
 use crate::formats::error::{ParseError, Place};
 
-const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// The header is among this many first rows, below a title or comments.
 const TITLE_ROWS_MAX: usize = 32;
@@ -227,9 +228,9 @@ fn typed(text: &str) -> Form {
 
 fn number(text: &str) -> Option<Form> {
     // Data frames write all integers of a column as floats if one cell is empty.
-    let text = text.strip_suffix(".0").unwrap_or(text);
+    let text = text.trim_suffix(".0");
     match text.parse::<i64>() {
-        Ok(whole) => (itoa::Buffer::new().format(whole) == text).then_some(Form::Int(whole)),
+        Ok(whole) => (whole.format_into(&mut NumBuffer::new()) == text).then_some(Form::Int(whole)),
         Err(_) if text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'.')) => {
             Form::parse(text, Syntax::Json)
                 .filter(|form| matches!(form, Form::Number(printed) if printed == text))

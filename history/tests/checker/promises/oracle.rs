@@ -33,7 +33,7 @@ pub fn arbitrary(seed: u64) -> String {
     for at in 0..rng.random_range(3..8_u8) {
         let old = states.choose(&mut rng).unwrap().clone();
         let state = if rng.random_bool(0.25) { old } else { states.last().unwrap().clone() };
-        let [digit, letter] = [b'0', b'a'].map(|first| char::from(first + at % distinct).to_string());
+        let [digit, letter] = b"0a".map(|first| char::from(first + at % distinct).to_string());
         let (call, next) = match *updates.choose(&mut rng).unwrap() {
             _ if rng.random_bool(0.35) => (format!("read {state}"), None),
             "write" => (format!("write {digit}"), Some(digit)),

@@ -91,7 +91,7 @@ impl<S: Store> Worker<S> {
         match queue.is_marked {
             _ if queue.sync_slots.in_flight() > 0 => None,
             false => Some(DISK_IDLE),
-            true => Some(DISK_FULL_BACKOFF).filter(|_| is_out_of_space),
+            true => is_out_of_space.then_some(DISK_FULL_BACKOFF),
         }
     }
 

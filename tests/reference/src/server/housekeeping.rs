@@ -20,7 +20,7 @@ java.net.ConnectException: Connection refused
 
 pub fn start(data_dir: PathBuf, witness: Arc<Witness>) {
     thread::spawn(move || {
-        for round in 0.. {
+        for round in 0..u64::MAX {
             if let Err(error) = keep_house(&data_dir, &witness, round) {
                 eprintln!("INFO could not write the statistics: {error}");
             }

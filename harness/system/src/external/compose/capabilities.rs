@@ -23,7 +23,7 @@ const DISPENSABLE: &str = "AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPEND BP
 /// Returns the usual spelling of a capability, or an error unless a test can do without it.
 pub(super) fn check(written: &str) -> anyhow::Result<String> {
     let upper = written.to_uppercase();
-    let name = upper.strip_prefix("CAP_").unwrap_or(&upper);
+    let name = upper.trim_prefix("CAP_");
     if let Some((_, reason)) = REFUSED.iter().find(|(refused, _)| *refused == name) {
         bail!("{name} cannot be kept, because {reason}\nhint: remove it if the service works without it");
     }

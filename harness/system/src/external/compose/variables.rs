@@ -223,7 +223,7 @@ impl Variables {
                 None if name_length(rest) > 0 => rest.split_at(name_length(rest)),
                 None => {
                     expanded.push('$');
-                    text = rest.strip_prefix('$').unwrap_or(rest);
+                    text = rest.trim_prefix('$');
                     continue;
                 }
             };
@@ -246,8 +246,7 @@ impl Variables {
         // With a colon, an empty value counts as unset.
         let value = value.filter(|value| !value.is_empty() || !form.starts_with(':'));
         let other = |text| self.expand(text, scopes, depth + 1);
-        match (form.strip_prefix(':').unwrap_or(form).split_at_checked(1).filter(|_| !name.is_empty()), value)
-        {
+        match (form.trim_prefix(':').split_at_checked(1).filter(|_| !name.is_empty()), value) {
             (Some(("-" | "?", _)), Some(value)) => Ok(value),
             (Some(("-", text)), None) | (Some(("+", text)), Some(_)) => other(text),
             (Some(("+", _)), None) => Ok(String::new()),
