@@ -532,11 +532,9 @@ fn a_night_measures_its_time_under_faults_and_its_own_processor_time() {
         assert_eq!(report[name], 100 * part / whole);
     }
     let spent = report["spent_ms"].as_object().unwrap();
-    let total_ms: f64 = spent.values().map(|time_ms| time_ms.as_f64().unwrap()).sum();
     // Timed faults have no episode in which to recover.
     assert_eq!(spent["recovering"], 0);
-    let percent = 100.0 * spent["under faults"].as_f64().unwrap() / total_ms;
-    assert!((report["search_percent"].as_f64().unwrap() - percent).abs() <= 0.5, "{report:#}");
+    assert_eq!(spent["under faults"], record["usage"]["job_fault_ms"], "{report:#}");
     let rate = 60_000.0 * report["faults"].as_f64().unwrap() / report["elapsed_ms"].as_f64().unwrap();
     assert!(rate > 0.0 && (report["faults_per_minute"].as_f64().unwrap() - rate).abs() <= 0.1, "{report:#}");
     // A night of an earlier release has no such figures, which is not the same as zero.

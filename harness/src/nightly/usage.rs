@@ -12,9 +12,8 @@ use serde::{Deserialize, Serialize};
 const AUDIT_DIVISOR: u64 = 20;
 /// The same for a run in progress. It plans a tenth, but the one restart that it always makes can take far longer.
 const PENDING_AUDIT_DIVISOR: u64 = 3;
-/// The two uses of the jobs' time that are the search itself.
+/// The use of the jobs' time that is the search itself.
 pub(super) const UNDER_FAULTS: &str = "under faults";
-pub(super) const RECOVERING: &str = "recovering";
 
 /// The totals of one night on one machine.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -61,7 +60,7 @@ impl Usage {
         let clients_ms = self.clients_ms.max(search_ms);
         vec![
             (UNDER_FAULTS, self.job_fault_ms),
-            (RECOVERING, self.recovery_ms),
+            ("recovering", self.recovery_ms),
             ("between faults", clients_ms - search_ms),
             ("starting and checking", self.run_ms.saturating_sub(clients_ms + self.audit_ms)),
             ("crash states", self.audit_ms + self.crash_test_ms),

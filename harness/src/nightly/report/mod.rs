@@ -35,7 +35,7 @@ use super::build::Build;
 use super::record::{self, Counts, ProfileStats, Record, State, Warning, group_id};
 use super::store::{self, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
 use super::trend::{Chronicle, has_tested};
-use super::usage::{RECOVERING, UNDER_FAULTS};
+use super::usage::UNDER_FAULTS;
 use crate::run::child::most_severe;
 
 /// The page lists all assertions that never held.
@@ -121,9 +121,6 @@ struct Night {
     /// The time of all jobs, by its use.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     spent_ms: BTreeMap<&'static str, u64>,
-    /// The share of that time in which a fault was active, or an episode was recovering from one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    search_percent: Option<u64>,
     /// The faults in a minute of real time.
     #[serde(skip_serializing_if = "Option::is_none")]
     faults_per_minute: Option<f64>,
@@ -449,8 +446,6 @@ impl Night {
                 *spent_ms.entry(name).or_default() += time_ms;
             }
         }
-        let total_ms: u64 = spent_ms.values().sum();
-        let search_ms: u64 = [UNDER_FAULTS, RECOVERING].iter().filter_map(|name| spent_ms.get(name)).sum();
         let elapsed_ms = values(|record| record.elapsed_ms).max().unwrap_or(0);
         let faults_in_ten_minutes = (600_000 * counts.faults).checked_div(elapsed_ms);
         let canaries = records.iter().filter(|record| !record.settings.config.canary().is_empty());
@@ -479,7 +474,6 @@ impl Night {
             job_fault_percent: fault_percent.and(percent(|record| record.usage.job_fault_ms, testing_ms)),
             own_cpu_percent: percent(|record| record.usage.own_cpu_ms, cpu_ms),
             spent_ms,
-            search_percent: (100 * search_ms + total_ms / 2).checked_div(total_ms),
             faults_per_minute: faults_in_ten_minutes.map(|faults| faults as f64 / 10.0),
             situations_reached: situations.values().filter(|runs| **runs > 0).count(),
             situations: situations.len(),
@@ -500,22 +494,20 @@ impl Night {
         Some(format!("faults were active {faults}% of the time{per_job}{}", cpu.unwrap_or_default()))
     }
 
-    /// Lists the uses of the jobs' time: the search, and then the others, the largest first.
+    /// Lists the uses of the jobs' time, the largest first.
     fn spent(&self) -> Option<String> {
         let total_ms: u64 = self.spent_ms.values().sum();
         let mut uses = Vec::from_iter(&self.spent_ms);
         uses.sort_by_key(|(_, time_ms)| Reverse(**time_ms));
         let percent_of = |time_ms: u64| (100 * time_ms + total_ms / 2).checked_div(total_ms);
         let mut parts = Vec::new();
-        if let Some(percent @ 1..) = self.search_percent {
-            let active = percent_of(self.spent_ms[UNDER_FAULTS])?;
-            let rate = self.faults_per_minute?;
-            parts.push(format!("{percent}% under faults ({active}% with one active, {rate} a minute)"));
-        }
-        for (name, time_ms) in uses {
-            let percent = percent_of(*time_ms)?;
-            if percent > 0 && ![UNDER_FAULTS, RECOVERING].contains(name) {
-                parts.push(format!("{percent}% {name}"));
+        for (&name, time_ms) in uses {
+            match percent_of(*time_ms)? {
+                0 => {}
+                percent if name == UNDER_FAULTS => {
+                    parts.push(format!("{percent}% {name} ({} a minute)", self.faults_per_minute?));
+                }
+                percent => parts.push(format!("{percent}% {name}")),
             }
         }
         (!parts.is_empty()).then(|| parts.join(", "))
