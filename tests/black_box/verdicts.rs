@@ -172,6 +172,10 @@ fn a_node_that_refuses_to_restart_hides_neither_a_crash_nor_lost_data() {
     let summary = assert_problems(&example, 10, &["", "the lock file exists", "no index"]);
     assert_eq!(summary["faults"][0]["verified"], 3);
     assert_eq!(summary["coverage"]["lost_nodes"], serde_json::json!(["n2"]));
+    // The final reads do not wait for the node that is down, so they end with an answer.
+    let history = example.read("ordeal-runs/latest/history.jsonl");
+    let last = history.lines().rfind(|line| line.starts_with(r#"{"return""#)).unwrap();
+    assert!(last.contains(r#""ok":"#), "{last}");
 }
 
 #[test]

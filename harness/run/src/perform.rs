@@ -8,7 +8,7 @@ use ordeal_base::latch::Latch;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::millis;
-use ordeal_cluster::Cluster;
+use ordeal_cluster::{Cluster, NodeState};
 use ordeal_history::Recorder;
 use ordeal_history::display::counted;
 use ordeal_lab::disk::Disks;
@@ -220,7 +220,7 @@ impl Run<'_> {
         stats.keys_unread = cluster
             .supervisor()
             .waits()
-            .during("the final reads", || stopped.finish(&supervise_until_over))?;
+            .during("the final reads", || stopped.finish(&down_for_good(cluster), &supervise_until_over))?;
         if !self.await_jobs(cluster, &is_over)? || is_over() {
             return Ok(());
         }
@@ -255,7 +255,10 @@ impl Run<'_> {
             }
             since.elapsed() >= UNRECOVERED_SILENCE_MAX
         };
-        cluster.supervisor().waits().during("the final reads", || clients.finish(&|| give_up() || is_over()))
+        cluster
+            .supervisor()
+            .waits()
+            .during("the final reads", || clients.finish(&down_for_good(cluster), &|| give_up() || is_over()))
     }
 
     /// Starts the run's clock once the clients work, and injects the faults. Returns a change that is still to be undone.
@@ -455,6 +458,15 @@ impl Run<'_> {
         let counts = || format!("{ok} operations completed, {failed} failed, {unknown} unknown");
         format!("{position}: {}", self.waiting_for.locked().clone().unwrap_or_else(counts))
     }
+}
+
+/// Returns the lost nodes that have no process. One that is only stuck may still answer, and wrongly.
+fn down_for_good(cluster: &Cluster) -> Vec<NodeId> {
+    let mut lost = cluster.supervisor().lost();
+    lost.retain(|&node| {
+        matches!(cluster.processes().state(node), NodeState::Down | NodeState::Crashed { .. })
+    });
+    lost
 }
 
 /// Episodes keep the cluster serving most of the time, so under 2% of completions means that it never worked.

@@ -52,7 +52,7 @@ pub fn final_reads(
 }
 
 impl Stopped for Vec<Worker> {
-    fn finish(mut self: Box<Self>, give_up: GiveUp<'_>) -> anyhow::Result<usize> {
+    fn finish(mut self: Box<Self>, down: &[NodeId], give_up: GiveUp<'_>) -> anyhow::Result<usize> {
         let Some(first) = self.first() else { return Ok(0) };
         let reads = first.part.final_reads()?;
         let readers = (reads.len() / READS_PER_READER).clamp(READERS_PER_NODE_MIN, READERS_PER_NODE_MAX);
@@ -60,6 +60,7 @@ impl Stopped for Vec<Worker> {
             true => BTreeMap::new(),
             false => Worker::readers(&self, readers)?,
         };
+        replicas.retain(|node, _| !down.contains(node));
         self.retain(Worker::is_roaming);
         for worker in self.iter_mut() {
             worker.is_final = true;

@@ -220,8 +220,9 @@ pub trait Stopped {
         true
     }
 
-    /// Performs the final reads. Returns the number that no node answered.
-    fn finish(self: Box<Self>, give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize>;
+    /// Performs the final reads, except on the nodes that are `down` for good. Returns the number that no node answered.
+    fn finish(self: Box<Self>, down: &[NodeId], give_up: &(dyn Fn() -> bool + Sync))
+    -> anyhow::Result<usize>;
 }
 
 /// The address of each node.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use ordeal_base::node_id::NodeId;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::{Budget, Header, Recorder, Verdict};
 use ordeal_plan::{LoadLevel, Options, Settings};
@@ -67,8 +68,12 @@ impl Stopped for Vec<Box<dyn Stopped>> {
         self.iter().any(|clients| clients.has_final_reads())
     }
 
-    fn finish(self: Box<Self>, give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
-        self.into_iter().map(|clients| clients.finish(give_up)).sum()
+    fn finish(
+        self: Box<Self>,
+        down: &[NodeId],
+        give_up: &(dyn Fn() -> bool + Sync),
+    ) -> anyhow::Result<usize> {
+        self.into_iter().map(|clients| clients.finish(down, give_up)).sum()
     }
 }
 
@@ -109,7 +114,7 @@ pub fn trial(
     }
     let completed = completed();
     let stopped = Clients::stop(workers, &is_broken)?;
-    let unread = stopped.finish(&|| is_broken() || since.elapsed() > 2 * TRIAL_TIME_MAX)?;
+    let unread = stopped.finish(&[], &|| is_broken() || since.elapsed() > 2 * TRIAL_TIME_MAX)?;
     system.check_protocol()?;
     let promised = promised.iter().copied().filter(|model| entry.takes(model)).collect();
     let recording = Recording::new(path, entry.is_key_value(), promised, Budget::default());

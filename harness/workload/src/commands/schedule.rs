@@ -13,6 +13,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
+use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::threads::{Lock, all_joined};
 use ordeal_system::external::commands::{Kind, TestCommand};
@@ -140,7 +141,11 @@ impl Stopped for CommandClients {
         !self.threads.is_empty()
     }
 
-    fn finish(mut self: Box<Self>, give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
+    fn finish(
+        mut self: Box<Self>,
+        _: &[NodeId],
+        give_up: &(dyn Fn() -> bool + Sync),
+    ) -> anyhow::Result<usize> {
         let (shared, since) = (Arc::clone(&self.shared), Instant::now());
         let has_finally = shared.template.of_kind(Kind::Finally).next().is_some();
         let limit = || match has_finally || shared.runner.observers.writes() == 0 {

@@ -149,7 +149,11 @@ impl Stopped for Driver {
 
     /// Runs the workload's final operations on all clients, each under a new name. The clients of a node share its
     /// reads, and each sends at least one.
-    fn finish(mut self: Box<Self>, give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
+    fn finish(
+        mut self: Box<Self>,
+        _: &[NodeId],
+        give_up: &(dyn Fn() -> bool + Sync),
+    ) -> anyhow::Result<usize> {
         let reads = self.part.final_reads()?;
         self.is_final = true;
         (0..self.clients.len()).for_each(|client| self.rename(client));
