@@ -17,9 +17,9 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       # In another repository, check out Ordeal here, and install your system in the test job.
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: rustup update stable && cargo +stable build --release --locked
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ordeal
           path: target/release/ordeal
@@ -33,10 +33,10 @@ jobs:
       matrix:
         shard: [1, 2, 3, 4]
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: ordeal
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         with:
           path: ordeal-nightly
           key: nightly-${{ github.run_id }}-${{ github.run_attempt }}
@@ -56,7 +56,7 @@ jobs:
       - name: Pack the results
         if: always()
         run: tar -cSf results.tar --anchored --exclude=ordeal-nightly/work ordeal-nightly
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: shard-${{ matrix.shard }}
@@ -69,7 +69,7 @@ jobs:
     if: ${{ !cancelled() && needs.test.result != 'skipped' }}
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           path: downloads
       - name: Merge
@@ -85,13 +85,13 @@ jobs:
       - name: Pack the results
         if: ${{ !cancelled() && steps.summary.outcome == 'success' }}
         run: tar -cSf results.tar --anchored --exclude=ordeal-nightly/work ordeal-nightly
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: ${{ !cancelled() && steps.summary.outcome == 'success' }}
         with:
           name: ordeal-nightly
           path: results.tar
           overwrite: true
-      - uses: actions/cache/save@v4
+      - uses: actions/cache/save@v6
         if: ${{ !cancelled() && steps.summary.outcome == 'success' }}
         with:
           path: ordeal-nightly
