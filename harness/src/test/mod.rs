@@ -185,7 +185,9 @@ impl Test {
     }
 }
 
+/// Cargo puts a test in `build/PACKAGE/HASH/out`, and the binaries of its workspace beside `build`.
 fn find_ordeal(test_executable: &Path) -> PathBuf {
-    let built = || Some(test_executable.parent()?.with_file_name("ordeal")).filter(|path| path.is_file());
-    std::env::var_os("ORDEAL_BIN").map(PathBuf::from).or_else(built).unwrap_or_else(|| "ordeal".into())
+    let build = test_executable.ancestors().nth(4).filter(|dir| dir.ends_with("build"));
+    let built = build.map(|dir| dir.with_file_name("ordeal")).filter(|path| path.is_file());
+    std::env::var_os("ORDEAL_BIN").map(PathBuf::from).or(built).unwrap_or_else(|| "ordeal".into())
 }

@@ -76,12 +76,19 @@ fn current_test() -> String {
     std::thread::current().name().unwrap_or("unnamed").to_owned()
 }
 
-/// The list lies beside the test executables. Its name has the pid and the start time of their common parent.
+/// All test executables share the list. Its name has the pid and the start time of their common parent.
 fn list_path() -> PathBuf {
     const START_TIME: usize = 19;
     let cargo = std::os::unix::process::parent_id();
     let stat = fs::read_to_string(format!("/proc/{cargo}/stat")).unwrap_or_default();
     let started = stat.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(START_TIME));
     let name = format!("skipped-by-{cargo}-{}.txt", started.unwrap_or_default());
-    std::env::current_exe().expect("the test's path").with_file_name(name)
+    shared_file(&name)
+}
+
+/// Returns a path that is the same for all test executables. Each lies in its own `build/PACKAGE/HASH/out`.
+fn shared_file(name: &str) -> PathBuf {
+    let program = std::env::current_exe().expect("the test's path");
+    let build = program.ancestors().find(|dir| dir.ends_with("build"));
+    build.expect("the test lies in Cargo's build directory").with_file_name(name)
 }

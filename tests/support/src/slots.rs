@@ -1,6 +1,6 @@
 //! Limits how many tests run clusters at once, however many threads or test programs there are.
 //!
-//! A slot is a lock on a file beside the test executables. There are two for each core, because a cluster waits for
+//! A slot is a lock on a file that all test executables share. There are two for each core, because a cluster waits for
 //! about half of its time.
 
 use std::cell::RefCell;
@@ -39,7 +39,6 @@ pub fn cluster_slots(count: usize) {
 }
 
 fn open(name: &str) -> File {
-    let path =
-        std::env::current_exe().expect("the test's path").with_file_name(format!("cluster-slot-{name}"));
+    let path = crate::shared_file(&format!("cluster-slot-{name}"));
     File::create(path).expect("the file of a slot")
 }
