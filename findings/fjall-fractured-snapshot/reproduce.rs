@@ -15,7 +15,7 @@ fn main() {
 
     let (writer_db, writer_kv) = (db.clone(), kv.clone());
     thread::spawn(move || {
-        for round in 0u64.. {
+        for round in 0..=u64::MAX {
             let mut txn = writer_db.write_tx().unwrap().durability(Some(PersistMode::SyncAll));
             txn.insert(&writer_kv, "a", round.to_string());
             txn.insert(&writer_kv, "z", round.to_string());
