@@ -189,6 +189,26 @@ fn a_degradation_lasts_until_the_end_of_the_next_step() {
 
 #[test]
 #[ignore = "long"]
+fn a_drawn_walk_slows_links_for_a_catch_up_and_its_replay_does_too() {
+    if !require(&[Need::PacketFaults]) {
+        return;
+    }
+    let example = Example::new();
+    let steps = "kill n2 writes 3 then degrade n1 packets around it delay=5ms seed 0 then return n2 writes 3 then pause n3";
+    let events = walk(&example, "kernel", "packets,kill,pause", steps);
+    let [kill, delay, pause] =
+        ["kill n2", "from n1: delay=5ms", "pause n3"].map(|name| spans(&events, name).remove(0));
+    assert!([kill.start, delay.start, kill.end, delay.end, pause.start].is_sorted(), "{events:?}");
+
+    example.run("run --net kernel --faults packets,kill --nemesis walk --time 10s --seed 1").exits(0);
+    let schedule = example.read("ordeal-runs/latest/schedule");
+    let slowed =
+        regex_lite::Regex::new(r"packets around it delay=\w+ seed 0 then (return|restart) ").unwrap();
+    assert!(slowed.is_match(&schedule), "{schedule}");
+}
+
+#[test]
+#[ignore = "long"]
 fn a_disconnected_node_loses_its_connections_while_its_links_are_blocked() {
     if !require(&[
         Need::PacketFaults,

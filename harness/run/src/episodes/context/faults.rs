@@ -226,12 +226,18 @@ impl Context<'_> {
         if !self.allows(FaultKind::Packets) {
             return Ok(());
         }
-        let longest = self.op_timeout() / HOPS_PER_TIMEOUT;
-        self.link_delay = self.failover().mul_f64(delay).min(longest).max(Duration::from_millis(1));
-        let delay_ms = u32::try_from(self.link_delay.as_millis()).expect("the operation timeout is bounded");
-        let impairment = Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() };
+        let impairment = self.delay_of(delay);
+        self.link_delay = Duration::from_micros(impairment.delay_us.into());
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
         self.inject(&Fault::packets(Reach::Around, victims, impairment, 0)).map(drop)
+    }
+
+    /// Returns a delay of this many failover times, or less if requests would time out.
+    pub(crate) fn delay_of(&self, time: f64) -> Impairment {
+        let longest = self.op_timeout() / HOPS_PER_TIMEOUT;
+        let delay = self.failover().mul_f64(time).min(longest).max(Duration::from_millis(1));
+        let delay_ms = u32::try_from(delay.as_millis()).expect("the operation timeout is bounded");
+        Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() }
     }
 
     /// Returns whether the role under attack takes graceful stops, and has not ignored one.

@@ -15,4 +15,5 @@ mod walk_choice;
 mod walk_exile;
 mod walk_load;
 mod walk_openings;
+mod walk_slowing;
 mod walker;

@@ -17,6 +17,7 @@ use super::super::context::names::WALK;
 use super::super::context::{Context, Halt, Step};
 use super::walk_choice::{Choice, Chooser};
 use super::walk_openings::{self, Opening};
+use super::walk_slowing::is_slowing;
 use super::walker::Walker;
 
 /// The failover times that a step may need.
@@ -114,7 +115,9 @@ fn replay(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
     for mut step in cx.given.walk.clone() {
         cx.renew();
         // The node that the last step has taken away on the side returns first. A stored walk has a step for that, under the name it had then.
-        if let Some(old) = walker.replaced {
+        if let Some(old) = walker.replaced
+            && !is_slowing(&step)
+        {
             let node = mapping.node_of(step.node);
             if step.verb == Verb::Return && (node == old || !walker.absences.away().contains(&node)) {
                 if follows_leader {

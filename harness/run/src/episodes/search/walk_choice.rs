@@ -26,6 +26,7 @@ use super::super::scripts::removal::Removal;
 use super::aim::{Aim, Occasion, Severity, can_crash, can_strike_calls};
 use super::walk_exile::Exile;
 use super::walk_openings::Opening;
+use super::walk_slowing;
 use super::walker::{Lag, Walker};
 
 const LENGTH: RangeInclusive<usize> = 10..=30;
@@ -84,6 +85,8 @@ const EXILES_IN_FEW_STEPS: [f64; 3] = [0.15, 0.4, 0.8];
 const FEW_FAILOVERS: u32 = 40;
 /// The same for an absence in another role than the one under attack.
 const OTHER_ROLES: [f64; 3] = [0.0, 0.15, 0.35];
+/// The probabilities from which a walk draws that of stretching a catch-up.
+const STRETCHED: [f64; 4] = [0.0, 0.7, 1.0, 1.0];
 /// The probabilities from which a walk draws that of arming a step.
 const ARMED: [f64; 3] = [0.05, 0.2, 0.5];
 /// The same for an action and for the installation of a snapshot, which are sure to do rare things.
@@ -144,6 +147,7 @@ pub(super) struct Chooser {
     spread_probability: f64,
     exile_probability: f64,
     other_role_probability: f64,
+    stretch_probability: f64,
     /// The steps that come next whatever happens: an opening, or the rest of a crash that takes all nodes away.
     fixed: VecDeque<Choice>,
     exile: Option<Exile>,
@@ -225,12 +229,14 @@ impl Chooser {
             last_verb: None,
             follow_ups: VecDeque::new(),
             novelty: cx.cluster.hub().novelty(),
+            stretch_probability: one_of(STRETCHED, &mut rng),
             rng,
         };
         if let Some(Opening(choices)) = opening {
             chooser.length = choices.len();
             chooser.fixed = choices.into();
             chooser.is_calm = false;
+            chooser.stretch_probability = 0.0;
             chooser.exile_probability = 0.0;
         }
         if chooser.is_calm {
@@ -253,6 +259,13 @@ impl Chooser {
             Some(choice) => choice,
             None => self.draw(cx, walker)?,
         };
+        if self.last_verb != Some(Verb::Degrade)
+            && self.rng.random_bool(self.stretch_probability)
+            && let Some(slowing) = walk_slowing::step_before(cx, walker, &choice, &mut self.rng)
+        {
+            self.fixed.push_front(std::mem::replace(&mut choice, Choice::unarmed(slowing)));
+            self.length += 1;
+        }
         let step = &mut choice.step;
         step.is_leader = step.node == cx.leader && step.verb != Verb::Return;
         self.last_node = Some(step.node);

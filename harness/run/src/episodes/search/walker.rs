@@ -18,6 +18,7 @@ use super::strikes::{Filter, FiredTrap, Strikes};
 use super::walk_absences::{Absences, unless_missed};
 use super::walk_choice::{Choice, wait_after_strike};
 use super::walk_load::WalkLoad;
+use super::walk_slowing::is_slowing;
 
 /// The probability that cut links drop packets. Otherwise they deliver them late.
 const DROPS: f64 = 0.75;
@@ -43,6 +44,8 @@ pub(super) struct Walker {
     pub(super) absences: Absences,
     /// The node that the last step has degraded, and its fault.
     degraded: Option<(NodeId, FaultId)>,
+    /// The fault of the last step, if that has only delayed links. It also lasts through the check of returned nodes.
+    slowing: Option<FaultId>,
     /// The node that the last step has taken away besides its own: the old leader, or the other end of a turn. The next
     /// step brings it back.
     pub(super) replaced: Option<NodeId>,
@@ -130,11 +133,14 @@ impl Walker {
     pub(super) fn perform(&mut self, cx: &mut Context<'_>, Choice { step, aim }: &Choice) -> Step {
         cx.wait(0.0)?;
         cx.done.walk.push(step.clone());
-        self.replaced = None;
-        self.count_quiet_step(cx);
+        if !is_slowing(step) {
+            self.replaced = None;
+            self.count_quiet_step(cx);
+        }
         // Two degradations never overlap, since undoing one could undo the other. A join may need every node to work.
         if step.verb == Verb::Degrade || self.absences.removed() == Some(step.node) {
             self.end_degradation(cx)?;
+            self.end_slowing(cx)?;
         }
         let candidates = match step.verb {
             Verb::Return => self.absences.returnable(cx),
@@ -155,6 +161,7 @@ impl Walker {
         if has_written {
             self.check_returned(cx)?;
         }
+        self.end_slowing(cx)?;
         let away = self.absences.away();
         self.missed.retain(|node, _| away.contains(node));
         self.deposed.retain(|node| away.contains(node));
@@ -359,7 +366,11 @@ impl Walker {
         cx.load.set_level(cx.conditions.load);
         let id = injected?;
         if cx.is_active(id) {
-            self.degraded = Some((step.node, id));
+            if is_slowing(step) {
+                self.slowing = Some(id);
+            } else {
+                self.degraded = Some((step.node, id));
+            }
             self.has_injected = true;
         }
         Ok(())
@@ -370,6 +381,10 @@ impl Walker {
         let Some((node, fault)) = self.degraded.take() else { return Ok(()) };
         self.note_return(cx, node);
         cx.undo(fault)
+    }
+
+    fn end_slowing(&mut self, cx: &mut Context<'_>) -> Step {
+        self.slowing.take().map_or(Ok(()), |fault| cx.undo(fault))
     }
 
     /// Prepares the election of a node, which another may still win. Returns whether the old leader has yet to go.
