@@ -482,13 +482,14 @@ fn is_replicated(file: &FileAdapter) -> bool {
 /// Returns the length of a run without `--run-time`, and the length to which it may grow.
 fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> (u64, u64) {
     let share_ms = |parts: u64, seconds_max| (budget_ms / parts / 1_000).clamp(2, seconds_max) * 1_000;
+    let longest_ms = share_ms(3, 300);
     match file.map(|file| (file.defaults.auto_time, file.defaults.time)) {
         // The budget needs runs of a known length. The scheduler gives the episodes their turns across runs.
-        Some((true, _)) => (share_ms(4, 300), share_ms(4, 300)),
-        Some((_, Some(time))) => (millis(time), millis(time)),
+        Some((true, _)) => (share_ms(4, 300), longest_ms),
+        Some((_, Some(time))) => (millis(time), longest_ms.clamp(millis(time), 2 * millis(time))),
         _ => {
             let time = file.and_then(|file| time_for_roles(&file.system.capabilities()));
-            (share_ms(8, time.map_or(30, |time| time.as_secs())), share_ms(4, 300))
+            (share_ms(8, time.map_or(30, |time| time.as_secs())), longest_ms)
         }
     }
 }

@@ -35,7 +35,7 @@ const USUAL_CYCLE: u64 = 12;
 const SLOW_RUN_MS: u64 = 60_000;
 const SLOW_RUNS_MIN: u64 = 3;
 /// A run grows to this many times what its start and its end take.
-const SETUP_FACTOR: u64 = 8;
+const SETUP_FACTOR: u64 = 14;
 /// Of so many runs, one starts with a rare episode.
 const RARE_EPISODE_CYCLE: u64 = 3;
 /// An episode is rare if fewer than one run in this many has reached it.
@@ -252,9 +252,8 @@ impl Entry {
         } else if self.profile.is_crash_test {
             (CRASH_TEST_RUNS * settings.run_ms).min(settings.budget_ms / CRASH_TEST_DIVISOR)
         } else {
-            median_ms.map_or(0, |ms| {
-                step_ms.min(Options::EPISODES_MIN as u64 * ms).max(SETUP_FACTOR * setup_ms.unwrap_or(0))
-            })
+            let episodes_ms = step_ms.min(Options::EPISODES_MIN as u64 * median_ms.unwrap_or(&0));
+            episodes_ms.max(SETUP_FACTOR * setup_ms.unwrap_or(0))
         };
         let grown_ms = needed_ms.next_multiple_of(1_000).min(settings.run_ms_max);
         let full_ms =
@@ -444,12 +443,11 @@ mod tests {
         record.settings.run_ms_max = 150_000;
         let mut scheduler = Scheduler::new(&[], &mut record);
         assert_eq!(scheduler.draw(&record, 14_000, |_| 0).unwrap().time_ms, 10_000);
-        scheduler.note_episodes("a", &[500]);
-        scheduler.note_setup(10_000);
+        scheduler.note_setup(5_000);
         scheduler.note_setup(40_000);
-        let times = [600_000, 130_000, 125_000]
+        let times = [600_000, 110_000, 105_000]
             .map(|left_ms| scheduler.draw(&record, left_ms, |_| 0).unwrap().time_ms);
-        assert_eq!(times, [80_000, 80_000, 125_000]);
+        assert_eq!(times, [70_000, 70_000, 105_000]);
     }
 
     #[test]

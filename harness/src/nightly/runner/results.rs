@@ -280,6 +280,9 @@ impl Runner<'_> {
         if outcome.was_too_fast() {
             self.scheduler.slow_down(profile);
         }
+        if outcome.result.is_some() && outcome.load_ms() > 0 {
+            self.scheduler.note_setup(time_ms.saturating_sub(outcome.load_ms() + outcome.audit_ms()));
+        }
         let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
         if outcome.code == 0 && outcome.result.is_none() {
             self.log(&job.task, &format!("passed{weak}, {} crash states", stats.counts.crash_states));
@@ -287,7 +290,6 @@ impl Runner<'_> {
             let overhead_ms = time_ms.saturating_sub(job.task.time_ms);
             self.overhead_ms = Some(self.overhead_ms.map_or(overhead_ms, |ms| ms.midpoint(overhead_ms)));
             self.scheduler.note_episodes(profile, &outcome.episodes_ms());
-            self.scheduler.note_setup(time_ms.saturating_sub(outcome.load_ms() + outcome.audit_ms()));
             let (operations, faults) = (stats.counts.operations, stats.counts.faults);
             let conditions = outcome.conditions().map(|line| format!(" ({line})")).unwrap_or_default();
             self.log(
