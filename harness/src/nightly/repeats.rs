@@ -26,6 +26,8 @@ const AVOIDED_KINDS_MAX: usize = 2;
 /// The search needs the kinds that take a node away, so this many of them stay.
 const ABSENCES: [FaultKind; 4] = [FaultKind::Kill, FaultKind::Power, FaultKind::Partition, FaultKind::Pause];
 const ABSENCES_MIN: usize = 2;
+/// Damage to a node's files shows only when it loads them again, so one of these stays.
+const CRASHES: [FaultKind; 2] = [FaultKind::Kill, FaultKind::Power];
 /// A run with one of these flags has chosen its faults, or needs certain ones.
 const OWN_FAULTS: [&str; 5] = ["--faults", "--nemesis", "--schedule", "--require", "--require-ops"];
 
@@ -123,11 +125,15 @@ impl Repeats {
             if is_settled || !is_frequent || avoided.iter().count() == AVOIDED_KINDS_MAX {
                 continue;
             }
-            let absences = ABSENCES.iter().filter(|&&kind| faults_of(kind) > 0 && !avoided.contains(kind));
-            let can_spare_absence = absences.count() > ABSENCES_MIN;
+            let left = |kinds: &[FaultKind]| {
+                kinds.iter().filter(|&&kind| faults_of(kind) > 0 && !avoided.contains(kind)).count()
+            };
+            let is_needed = |kind: FaultKind| {
+                (ABSENCES.contains(&kind) && left(&ABSENCES) <= ABSENCES_MIN)
+                    || (CRASHES.contains(&kind) && left(&CRASHES) <= 1)
+            };
             // A kind without a fault in the table would make the night weak.
-            let dispensable = candidates
-                .filter(|kind| faults_of(kind) > 0 && (can_spare_absence || !ABSENCES.contains(&kind)));
+            let dispensable = candidates.filter(|kind| faults_of(kind) > 0 && !is_needed(kind));
             if let Some(kind) = dispensable.iter().min_by_key(|&kind| faults_of(kind)) {
                 avoided.insert(kind);
             }
@@ -222,5 +228,17 @@ mod tests {
             repeats.note_sighting("torn", sighting);
         }
         assert_eq!(added(&mut repeats, &[VARY_ALL]).unwrap(), "--faults=all,-power", "two absences stay");
+    }
+
+    #[test]
+    fn one_way_to_crash_a_node_stays() {
+        let mut repeats = after(&[(); 4].map(|()| sighting(&[], &[Power])));
+        for _ in 0..3 {
+            repeats.note_sighting("torn", sighting(&[], &[Kill]));
+        }
+        let cell = json!({"faults": 9});
+        let cells = json!({"kill": cell, "power": cell, "pause": cell, "partition": cell});
+        let covered = FaultTable { roles: serde_json::from_value(json!({"nodes": cells})).unwrap() };
+        assert_eq!(repeats.avoided_kinds(&covered).names(), ["power"]);
     }
 }
