@@ -207,6 +207,12 @@ fn the_model_agrees_with_ext4_on_a_full_disk() {
         agree("os.pwrite(empty, b'h' * 20000, 0)", "16384");
         agree("os.pwrite(empty, b'i', 16384)", "ENOSPC");
         agree("'read'", "read");
+
+        // A direct write is short too, and is no I/O error.
+        disk.view().device.state.locked().free_blocks = Some(2);
+        let direct =
+            "os.write(os.open('renamed', os.O_WRONLY | os.O_DIRECT), __import__('mmap').mmap(-1, 16384))";
+        assert_eq!(callers[1].call(direct).split(" | ").next(), Some("8192"));
         drop(callers);
         disk.unmount().unwrap();
     });
