@@ -486,7 +486,7 @@ fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> (u64, u64) {
     match file.map(|file| (file.defaults.auto_time, file.defaults.time)) {
         // The budget needs runs of a known length. The scheduler gives the episodes their turns across runs.
         Some((true, _)) => (share_ms(4, 300), longest_ms),
-        Some((_, Some(time))) => (millis(time), longest_ms.clamp(millis(time), 2 * millis(time))),
+        Some((_, Some(time))) => (millis(time), millis(time)),
         _ => {
             let time = file.and_then(|file| time_for_roles(&file.system.capabilities()));
             (share_ms(8, time.map_or(30, |time| time.as_secs())), longest_ms)
