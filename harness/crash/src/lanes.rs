@@ -1,6 +1,6 @@
 //! Draws a timeline as SVG, with a lane for each path. Its steps are in order, and not to scale.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_output::escape::tail;
 use ordeal_report::markup::Text;
 
@@ -27,7 +27,7 @@ const LEGEND: [(StepKind, &str); 8] = [
 ];
 
 /// Returns the drawing, its legend and its steps as a table. `end` labels the line after the last step.
-pub(super) fn draw(steps: &[Step], end: &str) -> Markup {
+pub(super) fn draw(steps: &[Step], end: &str) -> Html {
     html! {
         div.lanes tabindex="0" { (drawing(steps, end)) }
         (legend(steps))
@@ -46,7 +46,7 @@ pub(super) fn draw(steps: &[Step], end: &str) -> Markup {
     }
 }
 
-fn drawing(steps: &[Step], end: &str) -> Markup {
+fn drawing(steps: &[Step], end: &str) -> Html {
     let mut paths: Vec<&str> = Vec::new();
     for path in steps.iter().flat_map(|step| step.from.iter().chain(&step.path)) {
         paths.extend((!paths.contains(&path.as_str())).then_some(path.as_str()));
@@ -103,7 +103,7 @@ fn drawing(steps: &[Step], end: &str) -> Markup {
     }
 }
 
-fn legend(steps: &[Step]) -> Markup {
+fn legend(steps: &[Step]) -> Html {
     let has = |kind| steps.iter().any(|step| step.kind == kind);
     let kinds = LEGEND.into_iter().filter(|(kind, _)| has(*kind)).map(|(kind, name)| (kind, false, name));
     let lost = steps.iter().find(|step| step.lost).map(|step| (step.kind, true, "lost in the crash"));

@@ -1,6 +1,6 @@
 //! `report.html` of a crash test. It needs no script and no network.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use ordeal_history::display::counted;
 use ordeal_report::markup::{self, Text};
 use ordeal_report::page::GENERATOR;
@@ -56,10 +56,10 @@ pub(super) fn html(summary: &Summary, timelines: &Timelines) -> String {
         ))
         p.dim { "Also as " a href="result.json" { "JSON" } "." }
     };
-    markup::document(&title, &[PreEscaped(GENERATOR)], include_str!("page.css"), &body)
+    markup::document(&title, &[Html::from_already_escaped_const(GENERATOR)], include_str!("page.css"), &body)
 }
 
-fn findings(findings: &[Finding], timelines: &Timelines) -> Markup {
+fn findings(findings: &[Finding], timelines: &Timelines) -> Html {
     html! {
         @for (at, finding) in findings.iter().enumerate().take(FINDINGS_MAX) {
             section id={ "finding-" (at + 1) } {
@@ -78,7 +78,7 @@ fn findings(findings: &[Finding], timelines: &Timelines) -> Markup {
     }
 }
 
-fn description(number: usize, finding: &Finding) -> Markup {
+fn description(number: usize, finding: &Finding) -> Html {
     let states = counted(usize::try_from(finding.states).unwrap_or(usize::MAX), "state");
     let image = finding.image.as_ref().and_then(|dir| dir.file_name()?.to_str());
     html! {
@@ -103,7 +103,7 @@ fn description(number: usize, finding: &Finding) -> Markup {
 }
 
 /// Returns a section that lists names, unless there are none.
-fn names<'a>(title: &str, explanation: &str, names: impl ExactSizeIterator<Item = &'a String>) -> Markup {
+fn names<'a>(title: &str, explanation: &str, names: impl ExactSizeIterator<Item = &'a String>) -> Html {
     let count = names.len();
     html! {
         @if count > 0 {
@@ -120,7 +120,7 @@ fn names<'a>(title: &str, explanation: &str, names: impl ExactSizeIterator<Item 
 }
 
 /// Returns text in which backticks enclose code.
-fn prose(text: &str) -> Markup {
+fn prose(text: &str) -> Html {
     html! {
         @for (at, part) in text.split('`').enumerate() {
             @if at % 2 == 1 { code { (Text(part)) } } @else { (Text(part)) }

@@ -1,6 +1,6 @@
 //! The sections about a system's own assertions and commands.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_history::display::moment;
 use ordeal_results::artifacts::Coverage;
 
@@ -8,7 +8,7 @@ use super::markup::{self, Text, cell, sentence};
 
 const FAILURES_MAX: usize = 50;
 
-pub(super) fn failures(coverage: &Coverage) -> Markup {
+pub(super) fn failures(coverage: &Coverage) -> Html {
     let failures = coverage.assertions.failures();
     html! {
         @if !failures.is_empty() { h2 { "Failed assertions" } }
@@ -25,7 +25,7 @@ pub(super) fn failures(coverage: &Coverage) -> Markup {
     }
 }
 
-pub(super) fn tables(coverage: &Coverage) -> Markup {
+pub(super) fn tables(coverage: &Coverage) -> Html {
     let mut rows = Vec::from_iter(coverage.assertions.all.iter().map(|it| {
         let result = match (&it.failure, it.held) {
             (Some(_), _) => (0, "failed"),

@@ -1,6 +1,6 @@
 //! Tables of the availability around each fault. The name of a fault links to the timeline.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_base::text::head;
 use ordeal_plan::{FaultKind, seconds};
 use ordeal_results::artifacts::fault_log::LoggedKinds;
@@ -22,9 +22,9 @@ pub(super) fn section(
     spans: &[FaultSpan],
     dir: &RunDir,
     speed: Option<u32>,
-) -> Markup {
+) -> Html {
     if availability.faults.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let kinds = &LoggedKinds::read(dir);
     let split = dir.read_split_availability();
@@ -70,7 +70,7 @@ pub(super) fn section(
     }
 }
 
-fn header(second: &str, is_split: bool, last: &str) -> Markup {
+fn header(second: &str, is_split: bool, last: &str) -> Html {
     html! {
         thead {
             tr {
@@ -85,7 +85,7 @@ fn header(second: &str, is_split: bool, last: &str) -> Markup {
 }
 
 /// Returns a cell for each metric.
-fn metrics(unavailability: &Unavailability, apart: Option<SplitMetrics>) -> Markup {
+fn metrics(unavailability: &Unavailability, apart: Option<SplitMetrics>) -> Html {
     html! {
         @for metric in Metric::ALL { td { (unavailability.words(metric)) } }
         @if let Some(SplitMetrics { writes, reads }) = apart {
@@ -95,7 +95,7 @@ fn metrics(unavailability: &Unavailability, apart: Option<SplitMetrics>) -> Mark
     }
 }
 
-fn linked_name(fault: &FaultUnavailability, spans: &[FaultSpan], kinds: &LoggedKinds) -> Markup {
+fn linked_name(fault: &FaultUnavailability, spans: &[FaultSpan], kinds: &LoggedKinds) -> Html {
     let name = Text(shown(&fault.name, kinds.of(fault.fault, fault.kind)));
     match spans.iter().position(|span| span.fault == fault.fault) {
         Some(band) => html! { a href="#picture" data-band=(band) { (name) } },

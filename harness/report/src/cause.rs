@@ -3,7 +3,7 @@
 //! Each entry stands for one line of the log pane, and may name an operation and a node. `script/links.js` makes it a
 //! link to the view that shows those.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_history::display::{counted, moment, printable};
 use ordeal_results::artifacts::{Diagnosis, Effect, LogLine, Observation, RareLine};
 
@@ -73,7 +73,7 @@ impl<'a> CausePane<'a> {
         CausePane { diagnosis, entries }
     }
 
-    pub fn section(&self) -> Markup {
+    pub fn section(&self) -> Html {
         let diagnosis = self.diagnosis;
         let data_title = diagnosis.effect.map_or("The data".to_owned(), |it| format!("The data: {it}"));
         let summary = html! {
@@ -87,8 +87,8 @@ impl<'a> CausePane<'a> {
         let logs_title = if has_times { "In the logs" } else { "In the logs (no times were recorded)" };
         let columns = [
             ("data", data_title, summary, self.data_items()),
-            ("events", format!("Until {}", moment(diagnosis.until_ns)), Markup::default(), events),
-            ("clues", logs_title.to_owned(), Markup::default(), self.items(Column::Logs)),
+            ("events", format!("Until {}", moment(diagnosis.until_ns)), Html::default(), events),
+            ("clues", logs_title.to_owned(), Html::default(), self.items(Column::Logs)),
         ];
         html! {
             section #diagnosis {
@@ -101,7 +101,7 @@ impl<'a> CausePane<'a> {
         }
     }
 
-    fn data_items(&self) -> Markup {
+    fn data_items(&self) -> Html {
         let repeated = self.entries.iter().filter(|entry| entry.column == Column::RepeatedReads).count();
         html! {
             (self.items(Column::Data))
@@ -119,7 +119,7 @@ impl<'a> CausePane<'a> {
         }
     }
 
-    fn items(&self, column: Column) -> Markup {
+    fn items(&self, column: Column) -> Html {
         html! {
             @for (number, entry) in self.entries.iter().enumerate() {
                 @if entry.column == column { li { (entry.link(number)) } }
@@ -174,7 +174,7 @@ impl CauseEntry {
         }
     }
 
-    fn link(&self, number: usize) -> Markup {
+    fn link(&self, number: usize) -> Html {
         html! {
             a href="#log-pane" data-entry=(number) data-at=[self.line.at_ns] data-op=[self.operation]
                 data-node=[self.node.as_ref().map(Text)] {

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_base::text::head;
 use ordeal_history::History;
 use ordeal_history::check::{Analysis, isolation};
@@ -38,7 +38,7 @@ pub(super) struct Counterexample {
 }
 
 /// Returns the table and the reasons of each counterexample.
-pub(super) fn sections(all: &[Counterexample], entries: &[&dyn Entry], context: &Context) -> Vec<Markup> {
+pub(super) fn sections(all: &[Counterexample], entries: &[&dyn Entry], context: &Context) -> Vec<Html> {
     let is_logical = is_logical(entries);
     // One pass over a long history serves all of them.
     let ids: HashSet<u64> = all.iter().flat_map(|each| &each.operations).copied().collect();
@@ -72,7 +72,7 @@ impl Counterexample {
     }
 
     /// Only the counterexample of the headline is also drawn.
-    fn section(&self, entries: &[&dyn Entry], context: &Context, is_logical: bool, is_first: bool) -> Markup {
+    fn section(&self, entries: &[&dyn Entry], context: &Context, is_logical: bool, is_first: bool) -> Html {
         let ids: HashSet<u64> = self.operations.iter().copied().collect();
         let mut rows: Vec<&dyn Entry> =
             entries.iter().copied().filter(|op| ids.contains(&op.facts().id)).collect();
@@ -120,7 +120,7 @@ impl Counterexample {
         Excerpts::new(rows.iter().flat_map(|&op| op.values()), &explanation, chars_max)
     }
 
-    fn row(&self, op: &dyn Entry, excerpts: &Excerpts<'_>, context: &Context, is_logical: bool) -> Markup {
+    fn row(&self, op: &dyn Entry, excerpts: &Excerpts<'_>, context: &Context, is_logical: bool) -> Html {
         let facts = op.facts();
         let time = |ns: u64| match is_logical {
             true => ns.to_string(),
@@ -145,7 +145,7 @@ impl Counterexample {
         }
     }
 
-    fn draw(&self, rows: &[&dyn Entry], bands: &[Band]) -> Markup {
+    fn draw(&self, rows: &[&dyn Entry], bands: &[Band]) -> Html {
         let excerpts = self.excerpts(rows, LABEL_CHARS / 3);
         let axis = Axis::around(rows);
         let bands = BandRows::new(axis, bands);
@@ -160,7 +160,7 @@ impl Counterexample {
         svg::drawing(bottom + 20.0, "the operations of the counterexample over time", &content)
     }
 
-    fn draw_operation(&self, op: &dyn Entry, excerpts: &Excerpts<'_>, axis: Axis, top: f64) -> Markup {
+    fn draw_operation(&self, op: &dyn Entry, excerpts: &Excerpts<'_>, axis: Axis, top: f64) -> Html {
         let facts = op.facts();
         let left = axis.x(facts.invoked_ns);
         let right = axis.x(facts.end_ns());

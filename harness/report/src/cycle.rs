@@ -1,6 +1,6 @@
 //! Draws isolation anomalies: a column of transactions, joined by the explained edges of their cycle.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_base::text::head;
 use ordeal_history::check::isolation::{Anomaly, Dependency, Participant};
 use ordeal_history::formats::Origins;
@@ -20,14 +20,14 @@ const ARROW_X: f64 = 84.0;
 const REASON_X: f64 = 180.0;
 
 /// Returns the drawing of each anomaly.
-pub(super) fn sections(anomalies: &[Anomaly], origins: &Origins) -> Vec<Markup> {
+pub(super) fn sections(anomalies: &[Anomaly], origins: &Origins) -> Vec<Html> {
     let section = |anomaly: &Anomaly| {
         html! { h2 { "Counterexample: " (cell(&anomaly.kind)) } (draw_cycle(anomaly, origins)) }
     };
     anomalies.iter().map(section).collect()
 }
 
-fn draw_cycle(anomaly: &Anomaly, origins: &Origins) -> Markup {
+fn draw_cycle(anomaly: &Anomaly, origins: &Origins) -> Html {
     let mut column = Column { shapes: Vec::new(), y: 2.0 };
     for (at, txn) in anomaly.transactions.iter().enumerate().take(TRANSACTIONS_MAX) {
         column.transaction(txn, &title(txn, origins), at == 0);
@@ -47,7 +47,7 @@ fn draw_cycle(anomaly: &Anomaly, origins: &Origins) -> Markup {
 }
 
 /// Returns the cycle as text that wraps, which replaces the drawing on a narrow screen.
-fn list_cycle(anomaly: &Anomaly, origins: &Origins) -> Markup {
+fn list_cycle(anomaly: &Anomaly, origins: &Origins) -> Html {
     html! {
         ol.steps {
             @for (at, txn) in anomaly.transactions.iter().enumerate().take(TRANSACTIONS_MAX) {
@@ -70,7 +70,7 @@ fn title(txn: &Participant, origins: &Origins) -> String {
 }
 
 struct Column {
-    shapes: Vec<Markup>,
+    shapes: Vec<Html>,
     /// The bottom of what has been drawn.
     y: f64,
 }

@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_history::display::printable;
 use ordeal_results::artifacts::RunDir;
 
@@ -44,7 +44,7 @@ pub(super) fn row(dir: &RunDir) -> Option<String> {
 }
 
 /// Returns the content of the pane, which is empty if the run has no diagnostics.
-pub(super) fn section(dir: &RunDir, filter: &dyn Fn(String) -> String) -> Markup {
+pub(super) fn section(dir: &RunDir, filter: &dyn Fn(String) -> String) -> Html {
     let answers = answers(dir, filter);
     html! {
         @if !answers.is_empty() {

@@ -3,7 +3,7 @@
 //! A pane is a child of `#panes` with an id, which is its anchor, and with the name of its tab. The first is open at the
 //! start. `screen.css` and `script/panes.js` fit all of it on one screen.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 use super::markup;
 use super::messages::Messages;
@@ -11,15 +11,15 @@ use super::script::{self, Module};
 use super::timeline::TimelineData;
 use super::warnings::Warnings;
 
-pub(super) const FILTER: PreEscaped<&str> = PreEscaped(include_str!("frames/filter.html"));
-pub(super) const PLOTS: PreEscaped<&str> = PreEscaped(include_str!("frames/plots.html"));
-pub(super) const VALUES: PreEscaped<&str> = PreEscaped(include_str!("frames/values.html"));
-pub(super) const TABLE: PreEscaped<&str> = PreEscaped(include_str!("frames/table.html"));
-const MESSAGES: PreEscaped<&str> = PreEscaped(include_str!("frames/messages.html"));
-const TABS: PreEscaped<&str> = PreEscaped(include_str!("frames/tabs.html"));
-const LOGS: PreEscaped<&str> = PreEscaped(include_str!("frames/logs.html"));
-const CONTROLS: PreEscaped<&str> = PreEscaped(include_str!("timeline/controls.html"));
-const TIMELINE: PreEscaped<&str> = PreEscaped(include_str!("timeline/frame.html"));
+pub(super) const FILTER: Html = Html::from_already_escaped_const(include_str!("frames/filter.html"));
+pub(super) const PLOTS: Html = Html::from_already_escaped_const(include_str!("frames/plots.html"));
+pub(super) const VALUES: Html = Html::from_already_escaped_const(include_str!("frames/values.html"));
+pub(super) const TABLE: Html = Html::from_already_escaped_const(include_str!("frames/table.html"));
+const MESSAGES: Html = Html::from_already_escaped_const(include_str!("frames/messages.html"));
+const TABS: Html = Html::from_already_escaped_const(include_str!("frames/tabs.html"));
+const LOGS: Html = Html::from_already_escaped_const(include_str!("frames/logs.html"));
+const CONTROLS: Html = Html::from_already_escaped_const(include_str!("timeline/controls.html"));
+const TIMELINE: Html = Html::from_already_escaped_const(include_str!("timeline/frame.html"));
 
 /// The id of the element that has the history.
 pub(super) const DATA_ID: &str = "picture-data";
@@ -29,19 +29,19 @@ pub(super) const DATA_ID: &str = "picture-data";
 pub(super) struct Explorer {
     pub warnings: Warnings,
     /// The diagnosis and the failed assertions.
-    pub cause: Markup,
+    pub cause: Html,
     /// The counterexamples.
-    pub proof: Markup,
+    pub proof: Html,
     /// The element that has the log lines.
-    pub log_data: Option<Markup>,
+    pub log_data: Option<Html>,
     pub messages: Option<Messages>,
     /// The panes that follow the views, each made by [`pane`].
-    pub details: Markup,
+    pub details: Html,
 }
 
 impl Explorer {
     /// Returns the rest of a page.
-    pub fn section(&self, data: &TimelineData<'_>) -> Markup {
+    pub fn section(&self, data: &TimelineData<'_>) -> Html {
         let has_history = !data.entries.is_empty();
         let timeline = html! {
             @if has_history {
@@ -75,7 +75,7 @@ impl Explorer {
     }
 
     /// Returns the panes. Those that explain a failure come first, and without any the plots do.
-    fn panes(&self, has_history: bool) -> Markup {
+    fn panes(&self, has_history: bool) -> Html {
         let is_failure = !markup::is_empty(&self.cause) || !markup::is_empty(&self.proof);
         html! {
             (pane("cause", "Cause", &self.cause))
@@ -92,14 +92,14 @@ impl Explorer {
 }
 
 /// Returns a pane, unless it has no content.
-pub(super) fn pane(id: &str, tab: &str, content: &Markup) -> Markup {
+pub(super) fn pane(id: &str, tab: &str, content: &Html) -> Html {
     html! {
         @if !markup::is_empty(content) { div.pane id=(id) data-tab=(tab) { (content) } }
     }
 }
 
 /// Returns the part that is always in view, if there is one, and the panes below it.
-pub(super) fn frame(upper: &Markup, panes: &Markup) -> Markup {
+pub(super) fn frame(upper: &Html, panes: &Html) -> Html {
     html! {
         div #explorer {
             @if !markup::is_empty(upper) { div #upper { (upper) } }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use maud::{PreEscaped, html};
+use maud::{Html, html};
 use ordeal_results::artifacts::{Event, RunDir, RunState, named_events, spans};
 use serde::Serialize;
 use serde_json::Value;
@@ -15,7 +15,7 @@ use super::table::Context;
 use super::timeline::{Mark, TimelineData};
 use super::{markup, script};
 
-const FRAME: PreEscaped<&str> = PreEscaped(include_str!("frames/live.html"));
+const FRAME: Html = Html::from_already_escaped_const(include_str!("frames/live.html"));
 const LINES_MAX: usize = 200;
 const LINE_CHARS: usize = 400;
 

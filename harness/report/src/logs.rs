@@ -4,7 +4,7 @@
 
 use std::collections::BinaryHeap;
 
-use maud::Markup;
+use maud::Html;
 use ordeal_base::text::head;
 use ordeal_plan::NodeNames;
 use ordeal_results::artifacts::{LogLine, RunDir};
@@ -72,7 +72,7 @@ pub(super) fn data(
     names: &NodeNames,
     cause: Option<&CausePane<'_>>,
     filter: &dyn Fn(String) -> String,
-) -> Option<Markup> {
+) -> Option<Html> {
     let nodes = nodes(dir, names);
     if nodes.is_empty() {
         return None;

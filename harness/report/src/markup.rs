@@ -3,9 +3,9 @@
 //! Pages are built with `maud`, which escapes every value. External text also goes through [`Text`], and the
 //! fragments here do that for the text that they are given.
 
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 
-use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
+use maud::{DOCTYPE, Html, Output, ToHtml, html};
 use ordeal_base::text::head;
 use ordeal_output::escape::Escaped;
 use serde::Serialize;
@@ -18,7 +18,8 @@ const ITEMS_MAX: usize = 50;
 /// A longer table or list is folded away.
 const OPEN_ROWS_MAX: usize = 12;
 /// The style sheet of all pages.
-const STYLE: PreEscaped<&str> = PreEscaped(concat!(include_str!("style.css"), include_str!("screen.css")));
+const STYLE: Html =
+    Html::from_already_escaped_const(concat!(include_str!("style.css"), include_str!("screen.css")));
 
 /// Text from outside the program, as content or as the value of an attribute.
 ///
@@ -26,14 +27,14 @@ const STYLE: PreEscaped<&str> = PreEscaped(concat!(include_str!("style.css"), in
 /// secrets and `ordeal export` search a page.
 pub struct Text<T>(pub T);
 
-impl<T: Display> Render for Text<T> {
-    fn render_to(&self, buffer: &mut String) {
-        let _ = write!(buffer, "{}", Escaped(&self.0.to_string()));
+impl<T: Display> ToHtml for Text<T> {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push_already_escaped(&Escaped(&self.0.to_string()).to_string());
     }
 }
 
 /// Returns a whole page. `tags` go into its head, and `style` follows the common style sheet.
-pub fn document(title: &str, tags: &[PreEscaped<&str>], style: &'static str, body: &Markup) -> String {
+pub fn document(title: &str, tags: &[Html], style: &'static str, body: &Html) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -42,7 +43,7 @@ pub fn document(title: &str, tags: &[PreEscaped<&str>], style: &'static str, bod
                 meta name="viewport" content="width=device-width,initial-scale=1";
                 @for tag in tags { (tag) }
                 title { (Text(title)) }
-                style { (STYLE) (PreEscaped(style)) }
+                style { (STYLE) (Html::from_already_escaped_const(style)) }
             }
             body { main { (body) } }
         }
@@ -55,7 +56,7 @@ pub fn document(title: &str, tags: &[PreEscaped<&str>], style: &'static str, bod
 pub(super) fn table(
     columns: &[impl AsRef<str>],
     rows: impl IntoIterator<Item = impl AsRef<[String]>>,
-) -> Markup {
+) -> Html {
     html! {
         table {
             thead { tr { @for name in columns { (header_cell(name.as_ref())) } } }
@@ -76,12 +77,12 @@ pub(super) fn cell(text: &str) -> Text<String> {
     Text(head(text, CELL_CHARS))
 }
 
-pub(super) fn note(text: &str) -> Markup {
+pub(super) fn note(text: &str) -> Html {
     html! { p.dim { (sentence(text)) } }
 }
 
 /// Returns a list with a heading, unless it is empty.
-pub(super) fn list(title: &str, lines: &[String]) -> Markup {
+pub(super) fn list(title: &str, lines: &[String]) -> Html {
     html! {
         @if !lines.is_empty() {
             h2 { (cell(title)) }
@@ -91,21 +92,21 @@ pub(super) fn list(title: &str, lines: &[String]) -> Markup {
 }
 
 /// Returns the first items of a list that has `count` in all.
-pub(super) fn items(lines: &[String], count: usize) -> Markup {
+pub(super) fn items(lines: &[String], count: usize) -> Html {
     html! {
         ul { @for line in lines.iter().take(ITEMS_MAX) { li { (sentence(line)) } } }
         (omitted(count, lines.len().min(ITEMS_MAX)))
     }
 }
 
-pub(super) fn omitted(count: usize, shown: usize) -> Markup {
+pub(super) fn omitted(count: usize, shown: usize) -> Html {
     html! {
         @if count > shown { p.dim { "… and " (count - shown) " more." } }
     }
 }
 
 /// Returns `rows` rows of content under a summary line, folded if they are many.
-pub(super) fn foldable(title: &str, rows: usize, content: &Markup) -> Markup {
+pub(super) fn foldable(title: &str, rows: usize, content: &Html) -> Html {
     html! {
         @if rows > 0 {
             details open[rows <= OPEN_ROWS_MAX] {
@@ -121,26 +122,26 @@ pub(super) fn foldable_table<const N: usize>(
     title: &str,
     columns: [&str; N],
     rows: impl ExactSizeIterator<Item = [String; N]>,
-) -> Markup {
+) -> Html {
     foldable(title, rows.len(), &table(&columns, rows))
 }
 
 /// Returns the top cell of a column. An empty one is no header, which a screen reader would announce.
-pub(super) fn header_cell(name: &str) -> Markup {
+pub(super) fn header_cell(name: &str) -> Html {
     html! {
         @if name.is_empty() { td {} } @else { th { (cell(name)) } }
     }
 }
 
 /// Returns data for a script, as the element `id`.
-pub(super) fn data(id: &str, data: &impl Serialize) -> Markup {
+pub(super) fn data(id: &str, data: &impl Serialize) -> Html {
     // A browser decodes no entities in a script element. Without `<`, no value can end it.
     let json = serde_json::to_string(data).expect("strings and numbers serialize").replace('<', "\\u003c");
-    html! { script type="application/json" id=(id) { (PreEscaped(json)) } }
+    html! { script type="application/json" id=(id) { (Html::from_already_escaped(json)) } }
 }
 
 /// Returns a row of large numbers, each with its label.
-pub(super) fn numbers<'a>(numbers: impl IntoIterator<Item = (&'a str, String)>) -> Markup {
+pub(super) fn numbers<'a>(numbers: impl IntoIterator<Item = (&'a str, String)>) -> Html {
     html! {
         div.numbers {
             @for (label, value) in numbers {
@@ -150,8 +151,8 @@ pub(super) fn numbers<'a>(numbers: impl IntoIterator<Item = (&'a str, String)>) 
     }
 }
 
-pub(super) fn is_empty(markup: &Markup) -> bool {
-    markup.0.is_empty()
+pub(super) fn is_empty(markup: &Html) -> bool {
+    markup.clone().into_string().is_empty()
 }
 
 #[cfg(test)]

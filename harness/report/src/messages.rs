@@ -2,7 +2,7 @@
 //!
 //! A page has room for only part of a large log. It keeps the messages nearest to one time.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_base::text::head;
 use ordeal_lab::net::impairment::{JOURNAL, PacketOutcome, PacketRecord, Window};
 use ordeal_lab::router::journal;
@@ -107,7 +107,7 @@ impl Messages {
 }
 
 /// Returns a link to the stderr of each node of a Maelstrom test.
-pub(super) fn logs(dir: &RunDir, count: u32) -> Markup {
+pub(super) fn logs(dir: &RunDir, count: u32) -> Html {
     let nodes =
         dir.read_options().ok().and_then(|options| Parameters::read(&options.set).ok()?.nodes(count).ok());
     html! {

@@ -11,7 +11,7 @@ mod of_file;
 mod of_run;
 mod sections;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use ordeal_base::text::head;
 use ordeal_results::artifacts::RunVerdict;
 use ordeal_results::verdict::full_stop;
@@ -87,7 +87,7 @@ impl Heading {
     }
 
     /// Returns the document that has `sections` below this heading. `name` goes into the window's title.
-    pub fn page(&self, name: &str, sections: &[Markup]) -> String {
+    pub fn page(&self, name: &str, sections: &[Html]) -> String {
         let body = html! {
             header class=(self.style.class) {
                 h1 { (self.style.sign) (Text(full_stop(&self.verdict).trim_end_matches('.'))) }
@@ -97,6 +97,11 @@ impl Heading {
             @for section in sections { (section) }
         };
         let title = format!("{}: {}", head(name, NAME_CHARS), self.verdict);
-        markup::document(&title, &[PreEscaped(GENERATOR), PreEscaped(PAGE_VERSION)], "", &body)
+        markup::document(
+            &title,
+            &[Html::from_already_escaped_const(GENERATOR), Html::from_already_escaped_const(PAGE_VERSION)],
+            "",
+            &body,
+        )
     }
 }

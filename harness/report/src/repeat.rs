@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_history::display::shell_word;
 use ordeal_results::artifacts::{RunDir, SHRUNK_RUN, StoreError};
 
@@ -86,7 +86,7 @@ pub fn relocate(dir: &Path, destination: &Path) -> Result<(), StoreError> {
 }
 
 /// Returns the command between [`OPEN`] and [`CLOSE`].
-pub(super) fn line(command: &str) -> Markup {
+pub(super) fn line(command: &str) -> Html {
     html! { "To repeat it: " code { (Text(command)) } }
 }
 

@@ -1,6 +1,6 @@
 //! The sections that only a run has: its settings, metrics, coverage and faults.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_lab::LabKind;
 use ordeal_plan::{ReadLevel, seconds};
 use ordeal_results::artifacts::{Coverage, Event, FaultSpan, FaultTable, RunResult};
@@ -10,7 +10,7 @@ use super::repeat;
 
 const FAULTS_MAX: usize = 300;
 
-pub(super) fn settings(run: &RunResult) -> Markup {
+pub(super) fn settings(run: &RunResult) -> Html {
     let RunResult { summary, dir, .. } = run;
     let settings = &summary.settings;
     let network = match summary.lab {
@@ -55,7 +55,7 @@ pub(super) fn settings(run: &RunResult) -> Markup {
     }
 }
 
-pub(super) fn metrics(run: &RunResult) -> Markup {
+pub(super) fn metrics(run: &RunResult) -> Html {
     let summary = &run.summary;
     let numbers = [
         ("completed", summary.operations.completed.to_string()),
@@ -83,7 +83,7 @@ pub(super) fn metrics(run: &RunResult) -> Markup {
     }
 }
 
-pub(super) fn coverage(coverage: &Coverage) -> Markup {
+pub(super) fn coverage(coverage: &Coverage) -> Html {
     let counts = [
         ("episodes", Some(coverage.episodes.len() as u64).filter(|&count| count > 0)),
         (coverage.leader_count().1, coverage.leader_count().0),
@@ -122,7 +122,7 @@ pub(super) fn coverage(coverage: &Coverage) -> Markup {
     }
 }
 
-pub(super) fn faults(spans: &[FaultSpan], events: &[Event]) -> Markup {
+pub(super) fn faults(spans: &[FaultSpan], events: &[Event]) -> Html {
     let at = |ns: u64| seconds(ns / 1_000_000);
     let rows = spans.iter().take(FAULTS_MAX).map(|span| {
         let healed = span.undone_ns().map_or("never".to_owned(), at);

@@ -6,7 +6,7 @@
 
 use std::fmt::Write;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 /// A module's file name and its text.
 pub(super) type Module = (&'static str, &'static str);
@@ -49,7 +49,7 @@ pub(super) const TIMELINE: &[Module] = &[(
 )];
 
 /// Returns a script that runs the modules in order, and defines no globals.
-pub(super) fn element(groups: &[&[Module]]) -> Markup {
+pub(super) fn element(groups: &[&[Module]]) -> Html {
     let mut code = String::from("\n(() => {\n'use strict';\nconst modules = {};\n");
     for (name, text) in groups.iter().copied().flatten() {
         let _ = writeln!(code, "modules[\"./{name}\"] = (() => {{");
@@ -67,5 +67,5 @@ pub(super) fn element(groups: &[&[Module]]) -> Markup {
         let _ = writeln!(code, "return {{ {} }};\n}})();", exports.join(", "));
     }
     code.push_str("})();\n");
-    html! { script { (PreEscaped(code)) } }
+    html! { script { (Html::from_already_escaped(code)) } }
 }

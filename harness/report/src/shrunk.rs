@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_results::artifacts::{Reduction, RunDir, SHRUNK_RUN, StoreError};
 
 use super::markup::{Text, sentence};
@@ -43,22 +43,22 @@ pub fn standing_alone(page: &str, original: &RunDir) -> String {
     }
 }
 
-fn introduction(original: &RunDir, reduction: &Reduction) -> Markup {
+fn introduction(original: &RunDir, reduction: &Reduction) -> Html {
     html! {
         b { "This is the shrunk run." } " The schedule was " (Text(reduction)) "."
         @for line in reduction.lines(original) { " " code { (sentence(&line)) } }
     }
 }
 
-fn store_note(run: &RunDir, note: &Markup) -> Result<(), StoreError> {
+fn store_note(run: &RunDir, note: &Html) -> Result<(), StoreError> {
     let Ok(page) = fs::read_to_string(run.report()) else { return Ok(()) };
     let changed = with_note(&page, note);
     if changed == page { Ok(()) } else { run.write_report(&changed) }
 }
 
 /// Adds a note to a page, in place of any earlier one.
-fn with_note(page: &str, note: &Markup) -> String {
+fn with_note(page: &str, note: &Html) -> String {
     let Some((before, after)) = page.split_once(PLACE) else { return page.to_owned() };
     let before = before.split_once(OPEN).map_or(before, |(start, _)| start);
-    format!("{before}{OPEN}{}{CLOSE}{PLACE}{after}", note.0)
+    format!("{before}{OPEN}{}{CLOSE}{PLACE}{after}", note.clone().into_string())
 }

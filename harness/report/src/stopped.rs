@@ -1,12 +1,12 @@
 //! The state of the nodes when a run was stopped at its first violation.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_results::artifacts::Stop;
 use ordeal_results::verdict::SavedFile;
 
 use super::markup::Text;
 
-pub(super) fn section(stop: &Stop, files: &[SavedFile]) -> Markup {
+pub(super) fn section(stop: &Stop, files: &[SavedFile]) -> Html {
     html! {
         h2 { "Stopped at the first violation" }
         p {

@@ -1,6 +1,6 @@
 //! Shared parts of the SVG drawings: the time axis and the fault bands.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_base::text::head;
 
 use super::bands::{BANDS_MAX, Band};
@@ -19,7 +19,7 @@ const BAND_ROWS_MAX: usize = 20;
 const KIND_CHARS: usize = 12;
 
 /// Returns a drawing, with a description for screen readers.
-pub(super) fn drawing(height: f64, description: &str, content: &Markup) -> Markup {
+pub(super) fn drawing(height: f64, description: &str, content: &Html) -> Html {
     html! {
         svg viewBox=(format!("0 0 {WIDTH:.0} {height:.0}")) role="img" aria-label=(Text(description)) { (content) }
     }
@@ -58,7 +58,7 @@ impl Axis {
     }
 
     /// Draws vertical grid lines, labelled below `bottom`.
-    pub fn draw(self, top: f64, bottom: f64) -> Markup {
+    pub fn draw(self, top: f64, bottom: f64) -> Html {
         let step_ns = round_step(|step| step > self.length_ns / 8);
         let digits = 9_usize.saturating_sub(step_ns.ilog10() as usize);
         html! {
@@ -102,7 +102,7 @@ impl<'a> BandRows<'a> {
     }
 
     /// Draws the rows, and shades each fault down to `bottom`.
-    pub fn draw(&self, bottom: f64) -> Markup {
+    pub fn draw(&self, bottom: f64) -> Html {
         let has_names = self.rows.iter().map(Vec::len).sum::<usize>() <= BANDS_MAX;
         html! {
             @for (at, row) in self.rows.iter().enumerate() {
@@ -141,7 +141,7 @@ impl<'a> BandRows<'a> {
     }
 
     /// Gives a band a tooltip, and a label if one fits before the next band.
-    fn name(&self, band: &Band, next: Option<&Band>) -> Markup {
+    fn name(&self, band: &Band, next: Option<&Band>) -> Html {
         let (left, right) = self.extent(band);
         let space = next.map_or(right, |next| self.extent(next).0.min(right)) - left - 3.0;
         let chars = (1..).take_while(|&count| f64::from(count) * CHAR <= space).count();

@@ -1,6 +1,6 @@
 //! The warnings of a page: a line for each of the first below the verdict, and all of them in a pane, with their evidence.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_history::display::printable;
 use ordeal_results::artifacts::RunResult;
 
@@ -54,7 +54,7 @@ impl Warnings {
     }
 
     /// Returns the lines below the verdict, which lead to the pane. Advice takes the room that the warnings leave.
-    pub(crate) fn alerts(&self) -> Markup {
+    pub(crate) fn alerts(&self) -> Html {
         let count = self.lines.len();
         let mut alerts = Vec::new();
         for (number, line) in (1..).zip(&self.lines) {
@@ -78,7 +78,7 @@ impl Warnings {
     }
 
     /// Returns the content of the pane, which is empty if there is nothing to say.
-    pub fn section(&self) -> Markup {
+    pub fn section(&self) -> Html {
         html! {
             (markup::list("Warnings", &self.lines))
             @for Trace { title, lines } in &self.traces {

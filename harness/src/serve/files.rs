@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_report::markup::Text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
@@ -155,7 +155,7 @@ fn listing(root: &Root, dir: &Path) -> Result<Response, Error> {
     Ok(layout::page(&format!("Files of {}", root.name(dir)), &layout::links(root, dir), &body))
 }
 
-fn row(root: &Root, dir: &Path, name: &OsStr) -> Markup {
+fn row(root: &Root, dir: &Path, name: &OsStr) -> Html {
     let path = dir.join(name);
     let name = Text(name.display());
     html! {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_base::text::head;
 use ordeal_history::display::counted;
 use ordeal_report::markup::Text;
@@ -39,7 +39,7 @@ pub(super) fn page(root: &Root, mut entries: Vec<Entry>, request: &Request) -> R
                 code { "--store DIR" } " serves another directory."
             }
         };
-        return layout::page("Results", &Markup::default(), &body);
+        return layout::page("Results", &Html::default(), &body);
     }
     let form = choice.form(&entries);
     let all = entries.len();
@@ -70,7 +70,7 @@ pub(super) fn page(root: &Root, mut entries: Vec<Entry>, request: &Request) -> R
             p { a href={ "/?" (choice.query()) "skip=" (skipped + ROWS_MAX) } { "older results" } }
         }
     };
-    layout::page("Results", &Markup::default(), &body)
+    layout::page("Results", &Html::default(), &body)
 }
 
 impl Choice {
@@ -87,7 +87,7 @@ impl Choice {
             && (text.is_empty() || searched().to_lowercase().contains(&text.to_lowercase()))
     }
 
-    fn form(&self, entries: &[Entry]) -> Markup {
+    fn form(&self, entries: &[Entry]) -> Html {
         let [kind, system, verdict, from, until, text] = &self.0;
         let kinds = Kind::ALL.into_iter().filter(|&kind| entries.iter().any(|entry| entry.kind == kind));
         let systems = BTreeSet::from_iter(entries.iter().map(|entry| entry.system.as_str()));
@@ -110,7 +110,7 @@ impl Choice {
     }
 }
 
-fn select<'a>(name: &str, chosen: &str, options: impl Iterator<Item = &'a str>) -> Markup {
+fn select<'a>(name: &str, chosen: &str, options: impl Iterator<Item = &'a str>) -> Html {
     html! {
         label {
             (name) " "
@@ -124,7 +124,7 @@ fn select<'a>(name: &str, chosen: &str, options: impl Iterator<Item = &'a str>) 
     }
 }
 
-fn row(root: &Root, entry: &Entry) -> Markup {
+fn row(root: &Root, entry: &Entry) -> Html {
     let Entry { dir, kind, class, page, .. } = entry;
     html! {
         tr {

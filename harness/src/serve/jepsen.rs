@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Instant, SystemTime};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_base::threads::Lock;
 use ordeal_history::Budget;
 use ordeal_history::check::Pipeline;
@@ -71,7 +71,7 @@ impl Server {
 }
 
 /// Returns the form in which a visitor chooses the check.
-pub(super) fn check_form(dir: &Path, request: &Request) -> Markup {
+pub(super) fn check_form(dir: &Path, request: &Request) -> Html {
     let fields = [("model", "key-value"), ("level", "the strongest"), ("initial", "absent")];
     html! {
         form {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use ordeal_report::markup::{self, Text};
 
 use super::catalog::Kind;
@@ -10,9 +10,9 @@ use super::files::Root;
 use super::night_run::NightRun;
 use super::response::{Error, Response, Trust};
 
-const STYLE: PreEscaped<&str> = PreEscaped(include_str!("style.css"));
+const STYLE: Html = Html::from_already_escaped_const(include_str!("style.css"));
 
-pub(super) fn page(title: &str, links: &Markup, content: &Markup) -> Response {
+pub(super) fn page(title: &str, links: &Html, content: &Html) -> Response {
     let body = html! {
         header { h1 { (Text(title)) } }
         (content)
@@ -23,11 +23,11 @@ pub(super) fn page(title: &str, links: &Markup, content: &Markup) -> Response {
 pub(super) fn error_page(error: &Error) -> Response {
     let title = if error.status == 404 { "Not found" } else { "This cannot be shown" };
     let reason = html! { pre.reason { (Text(&error.message)) } };
-    Response { status: error.status, ..page(title, &Markup::default(), &reason) }
+    Response { status: error.status, ..page(title, &Html::default(), &reason) }
 }
 
 /// Returns the links from a directory to the results that it is part of, and to their files.
-pub(super) fn links(root: &Root, dir: &Path) -> Markup {
+pub(super) fn links(root: &Root, dir: &Path) -> Html {
     let dirs = Vec::from_iter(dir.ancestors().take_while(|it| root.contains(it)));
     let night_run = NightRun::around(root, &root.relative(dir));
     html! {
@@ -47,7 +47,7 @@ pub(super) fn links(root: &Root, dir: &Path) -> Markup {
 }
 
 /// Puts links before the heading of a page, which is the first thing that it shows. The page may be a stored one.
-pub(super) fn with_links(page: &str, links: &Markup) -> String {
+pub(super) fn with_links(page: &str, links: &Html) -> String {
     let nav = html! {
         style { (STYLE) }
         nav { a href="/" { "all results" } (links) }

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_crash::CRASH_TESTS;
 use ordeal_report::repeat::NightLink;
 use ordeal_results::artifacts::{RunDir, RunState};
@@ -124,5 +124,5 @@ pub(super) fn after_its_end(root: &Root, request: &Request) -> Option<Response> 
         p { "A night deletes each run that passed or was cut short, and keeps only a few runs of each failure." }
         p #night { a href=(root.address(&run.night_page())) { "← The night of this run" } }
     };
-    Some(layout::page("This run has ended", &Markup::default(), &body))
+    Some(layout::page("This run has ended", &Html::default(), &body))
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use maud::Markup;
+use maud::Html;
 use ordeal_crash::StoredTest;
 use ordeal_history::formats::Input;
 use ordeal_report::compare::Comparison;
@@ -82,7 +82,7 @@ impl Server {
         };
         Ok(Response::page(
             Trust::Drawn,
-            layout::with_links(&comparison.html(&runs.map(link)), &Markup::default()),
+            layout::with_links(&comparison.html(&runs.map(link)), &Html::default()),
         ))
     }
 

@@ -3,7 +3,7 @@
 //! A text is split into tokens, which are words and single signs. A token differs unless it is part of a longest common
 //! subsequence, as in `diff`.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_output::escape::ends;
 
 use crate::markup::Text;
@@ -51,7 +51,7 @@ impl MarkedText {
         line.trim_end().to_owned()
     }
 
-    pub(super) fn html(&self) -> Markup {
+    pub(super) fn html(&self) -> Html {
         html! {
             @for Piece { text, differs } in &self.0 {
                 @if *differs { mark { (Text(text)) } } @else { (Text(text)) }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::fmt::Write;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_base::text::head;
 use ordeal_history::display::{moment, printable};
 use ordeal_output::escape::ends;
@@ -125,7 +125,7 @@ impl Comparison {
         text + &long_values
     }
 
-    fn settings_html(&self) -> Markup {
+    fn settings_html(&self) -> Html {
         html! {
             h2 { (SETTINGS_TITLE) }
             @if self.settings.is_empty() {

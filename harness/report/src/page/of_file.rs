@@ -1,7 +1,7 @@
 //! The page of a history file that was checked by itself. There is no run, so it shows only what the file records
 //! and what the checker concluded.
 
-use maud::Markup;
+use maud::Html;
 use ordeal_history::check::{Analysis, Checked, Pipeline};
 use ordeal_history::display::{Row, Status, Timeline};
 use ordeal_history::formats::{FaultNote, Origins};
@@ -129,7 +129,7 @@ fn model_page(
 }
 
 /// Returns the counts of a file.
-fn file_summary(name: &str, counts: Counts, elapsed_ms: u64) -> Markup {
+fn file_summary(name: &str, counts: Counts, elapsed_ms: u64) -> Html {
     let Counts { operations, ok, failed, unknown, .. } = counts;
     let outcomes = format!("{ok} ok, {failed} failed, {unknown} unknown");
     markup::note(&format!(

@@ -1,6 +1,6 @@
 //! The sections that the pages of runs and of files share: the drawings of a history, and its guarantees.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::display::times;
 use ordeal_history::{GuaranteeReport, GuaranteeStatus, History, Report, Verdict, check_guarantees};
@@ -44,8 +44,8 @@ pub(super) fn drawings(
     mut data: TimelineData<'_>,
     isolation: Option<&IsolationReport>,
     mut explorer: Explorer,
-) -> Markup {
-    let mut note = Markup::default();
+) -> Html {
+    let mut note = Html::default();
     if let Some(isolation) = isolation
         && !isolation.anomalies.is_empty()
     {
@@ -70,9 +70,9 @@ pub(super) fn guarantees(
     report: &Report,
     anomalies: &[AnomalyRecord],
     count: usize,
-) -> Markup {
+) -> Html {
     if history.operations.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let guarantees = check_guarantees(history, report);
 
@@ -102,7 +102,7 @@ pub(super) fn guarantees(
 }
 
 /// Returns the content of the Counterexample pane. `script/proof.js` shows one of its sections at a time.
-fn proof(sections: &[Markup]) -> Markup {
+fn proof(sections: &[Html]) -> Html {
     html! {
         div #proof { @for content in sections { section { (content) } } }
     }

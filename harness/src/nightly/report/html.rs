@@ -1,6 +1,6 @@
 //! A night's page: its findings, then its figures, its coverage and the trend. It needs no script and no network.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ordeal_base::text::head;
 use ordeal_report::markup::{self, Text};
 use ordeal_results::artifacts::FaultTable;
@@ -78,7 +78,7 @@ impl Report {
         markup::document(&format!("Ordeal nightly. {headline}"), &[], STYLE, &body)
     }
 
-    fn section_html(&self, root: &str, title: &str, groups: &[&Finding]) -> Markup {
+    fn section_html(&self, root: &str, title: &str, groups: &[&Finding]) -> Html {
         html! {
             h2 { (title) }
             // The page of each night stays for good, so it must not grow with their number.
@@ -86,7 +86,7 @@ impl Report {
         }
     }
 
-    fn group_html(&self, root: &str, group: &Finding) -> Markup {
+    fn group_html(&self, root: &str, group: &Finding) -> Html {
         let Finding { id, status, .. } = group;
         let is_alert = *status <= Status::Returned && group.fails_night;
         let schedule = group.schedule.as_deref().unwrap_or("");
@@ -130,7 +130,7 @@ impl Report {
         }
     }
 
-    fn warnings_html(&self) -> Markup {
+    fn warnings_html(&self) -> Html {
         html! {
             @if !self.warnings.is_empty() {
                 h2 { "Warnings" }
@@ -142,7 +142,7 @@ impl Report {
         }
     }
 
-    fn roles_html(&self) -> Markup {
+    fn roles_html(&self) -> Html {
         html! {
             @if let [header, rows @ ..] = &self.by_role.grid()[..] && !rows.is_empty() {
                 @let rows = html! {
@@ -155,7 +155,7 @@ impl Report {
     }
 
     /// Lists the goals and the scenarios, the rarest first.
-    fn situations_html(&self) -> Markup {
+    fn situations_html(&self) -> Html {
         let prefix = scenario_situation("");
         let mut all = Vec::from_iter(self.coverage.iter().map(|(name, &runs)| (name, runs)));
         all.sort_by_key(|&(_, runs)| runs);
@@ -181,7 +181,7 @@ impl Report {
         }
     }
 
-    fn profiles_html(&self) -> Markup {
+    fn profiles_html(&self) -> Html {
         let rows = html! {
             @for (name, stats) in &self.profiles {
                 @let counts = stats.counts;
@@ -203,7 +203,7 @@ impl Report {
         table("profiles", &PROFILE_COLUMNS, &rows)
     }
 
-    fn trend_html(&self, root: &str) -> Markup {
+    fn trend_html(&self, root: &str) -> Html {
         let runs_max = self.nights.iter().map(|night| night.counts.runs).fold(1, u64::max);
         let rows = html! {
             @for night in &self.nights {
@@ -222,7 +222,7 @@ impl Report {
         table("trend", &TREND_COLUMNS, &rows)
     }
 
-    fn finding_links(&self, night: &Night) -> Markup {
+    fn finding_links(&self, night: &Night) -> Html {
         let findings = self.groups.iter().filter(|group| group.is_finding());
         let findings = Vec::from_iter(findings.filter(|finding| night.failures.contains_key(&finding.id)));
         html! {
@@ -234,13 +234,13 @@ impl Report {
     }
 }
 
-fn facts(facts: &[Fact]) -> Markup {
+fn facts(facts: &[Fact]) -> Html {
     html! {
         dl.facts { @for (name, value) in facts { dt { (name) } dd { (Text(value)) } } }
     }
 }
 
-fn changes(changes: &[Change]) -> Markup {
+fn changes(changes: &[Change]) -> Html {
     html! {
         @if !changes.is_empty() {
             h2 { "Since the last night" }
@@ -258,7 +258,7 @@ fn changes(changes: &[Change]) -> Markup {
 }
 
 /// Draws the runs of a night, in a colour for each result.
-fn bar(night: &Night, runs_max: u64) -> Markup {
+fn bar(night: &Night, runs_max: u64) -> Html {
     let counts = night.counts;
     let parts = [("ok", counts.passed), ("fail", counts.failed), ("unknown", counts.inconclusive)];
     html! {
@@ -272,12 +272,12 @@ fn bar(night: &Night, runs_max: u64) -> Markup {
 }
 
 /// The hash at the end tells builds apart.
-fn short_name(build: &Build) -> Markup {
+fn short_name(build: &Build) -> Html {
     let name = build.label.as_deref().or(build.system.rsplit([' ', ':']).next()).unwrap_or_default();
     html! { span title=(Text(build)) { (Text(head(name, BUILD_CHARS_MAX))) } }
 }
 
-fn links(root: &str, title: &str, links: &[Link]) -> Markup {
+fn links(root: &str, title: &str, links: &[Link]) -> Html {
     html! {
         @if !links.is_empty() {
             p { (title) ":" }
@@ -288,7 +288,7 @@ fn links(root: &str, title: &str, links: &[Link]) -> Markup {
     }
 }
 
-fn table(id: &str, columns: &[impl AsRef<str>], rows: &Markup) -> Markup {
+fn table(id: &str, columns: &[impl AsRef<str>], rows: &Html) -> Html {
     html! {
         div.wide tabindex="0" {
             table id=(id) {
