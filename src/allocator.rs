@@ -1,19 +1,28 @@
 //! The binary's allocator, and its settings for a node.
 //!
 //! mimalloc reserves address space in *arenas*, and never gives one back. That is fast and costs no memory, but `ulimit -v`
-//! and `ulimit -d` count it. Options that the user has set through `MIMALLOC_*` variables are left alone.
+//! and `ulimit -d` count it. Without arenas it is worse off: it maps each page at a new address, 256 MiB from the last, and
+//! its map of the pages grows by 32 KiB each time, for good. Under a low limit it may therefore map nothing more, and the C
+//! library serves what does not fit. Options that the user has set through `MIMALLOC_*` variables are left alone.
+
+mod fallback;
 
 use std::ffi::c_long;
 
-use mimalloc::MiMalloc;
 use mimalloc::sys::{
-    mi_option_arena_max_object_size, mi_option_arena_reserve, mi_option_remap_threshold,
-    mi_option_set_default, mi_option_t,
+    mi_option_arena_max_object_size, mi_option_arena_reserve, mi_option_disallow_os_alloc,
+    mi_option_remap_threshold, mi_option_set_default, mi_option_t,
 };
+use ordeal_node::server::AllocatorHooks;
+
+use self::fallback::WithFallback;
+
+/// The functions through which a node uses the allocator.
+pub(crate) const HOOKS: AllocatorHooks = AllocatorHooks { fit, reusable_bytes: fallback::reusable_bytes };
 
 /// A node makes a dozen small allocations per put, and often frees them on another thread.
 #[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
+static ALLOCATOR: WithFallback = WithFallback;
 
 /// Rust's runtime allocates before `main`. That would reserve an arena, whatever the command and its limit.
 #[expect(unsafe_code, reason = "a constructor is the only code that runs early enough")]
@@ -37,8 +46,8 @@ pub(crate) fn use_defaults() {
 }
 
 /// Fits the allocators of a node to a limit on its address space. Returns whether they reserve arenas.
-pub(crate) fn fit(limit: Option<u64>) -> bool {
-    share_glibc_heap();
+fn fit(limit: Option<u64>) -> bool {
+    fit_glibc();
     // Under a limit, an arena may have room for a large object when the address space has none.
     set_option(mi_option_arena_max_object_size, if limit.is_some() { ARENA_KIB } else { OBJECT_MAX_KIB });
     if limit.is_some() {
@@ -46,6 +55,8 @@ pub(crate) fn fit(limit: Option<u64>) -> bool {
         set_option(mi_option_remap_threshold, 0);
     }
     let has_room = limit.is_none_or(|bytes| bytes >= ARENAS_FROM_BYTES);
+    set_option(mi_option_disallow_os_alloc, c_long::from(!has_room));
+    fallback::retry_mimalloc();
     set_option(mi_option_arena_reserve, if has_room { NODE_ARENA_KIB } else { 0 }) != 0
 }
 
@@ -62,16 +73,20 @@ fn set_option(option: mi_option_t, value: c_long) -> c_long {
     mimalloc::option_get(option)
 }
 
-/// Keeps glibc from reserving 64 MiB for each thread. Only C code uses its heap.
+/// Keeps glibc from reserving 64 MiB for each thread, and from moving large objects into its heap, which rarely shrinks.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "no crate wraps `mallopt`")]
-fn share_glibc_heap() {
-    // SAFETY: it takes two integers, and locks the heap while it stores the value.
-    unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
+fn fit_glibc() {
+    /// glibc's initial threshold, which it raises unless it has been set.
+    const MAPPED_FROM_BYTES: libc::c_int = 128 << 10;
+    for (parameter, value) in [(libc::M_ARENA_MAX, 1), (libc::M_MMAP_THRESHOLD, MAPPED_FROM_BYTES)] {
+        // SAFETY: it takes two integers, and locks the heap while it stores the value.
+        unsafe { libc::mallopt(parameter, value) };
+    }
 }
 
 #[cfg(not(target_env = "gnu"))]
-fn share_glibc_heap() {}
+fn fit_glibc() {}
 
 #[cfg(test)]
 mod tests {

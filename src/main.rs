@@ -87,7 +87,7 @@ fn main() -> ExitCode {
         Command::Harness(command) => command.execute(),
         Command::Kv(args) => ordeal_client::cli::run(args),
         Command::Mr(args) => ordeal_mapreduce::cli::run(*args),
-        Command::Node(args) => ordeal_node::cli::run(args, allocator::fit),
+        Command::Node(args) => ordeal_node::cli::run(args, allocator::HOOKS),
         Command::Completions(args) => completions::completions(&args, cli()),
         Command::Man(args) => completions::man(&args, cli()),
     }

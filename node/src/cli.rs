@@ -22,7 +22,7 @@ use tracing::warn;
 use crate::config::{NodeConfig, Tuning, UNRESOLVED, parse_size};
 use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::inspect;
-use crate::server::{Allocator, FitAllocator, Server, ServerError};
+use crate::server::{Allocator, AllocatorHooks, Server, ServerError};
 use crate::stderr;
 use crate::storage::{KnownPeers, OperatorError, StorageError, shell_quoted};
 
@@ -180,9 +180,9 @@ enum SyncWhen {
     Never,
 }
 
-/// Executes the command, in a process whose allocator is set up by `fit_allocator`.
-pub fn run(args: NodeArgs, fit_allocator: FitAllocator) -> ExitCode {
-    let allocator = Allocator::fit(fit_allocator);
+/// Executes the command, in a process whose allocator has these `hooks`.
+pub fn run(args: NodeArgs, hooks: AllocatorHooks) -> ExitCode {
+    let allocator = Allocator::fit(hooks);
     match args.command {
         NodeCommand::Start(args) => start(*args, allocator),
         NodeCommand::Inspect(InspectArgs { command: InspectCommand::Wal(args) }) => inspect::run(&args),

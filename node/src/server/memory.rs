@@ -21,14 +21,20 @@ const STACK_BYTES: usize = 128 << 10;
 /// The part of the allocator's reservations that an allocation may find unfit, since each part serves few sizes.
 const RESERVED_WASTE_BYTES: u64 = 192 << 20;
 
-/// Sets up the process's allocator for a limit on the address space, or for none. It is called again when the limit
-/// changes, and returns whether the allocator reserves address space in advance.
-pub type FitAllocator = fn(Option<u64>) -> bool;
+/// The functions of the process's allocator, which belongs to the binary.
+#[derive(Debug, Clone, Copy)]
+pub struct AllocatorHooks {
+    /// Sets it up for a limit on the address space, or for none. It is called again when the limit changes, and
+    /// returns whether the allocator reserves address space in advance.
+    pub fit: fn(Option<u64>) -> bool,
+    /// Returns the bytes that have been freed and stay mapped, apart from such reservations.
+    pub reusable_bytes: fn() -> u64,
+}
 
-/// The process's allocator, which belongs to the binary.
+/// The process's allocator, once it has been set up.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Allocator {
-    fit: FitAllocator,
+    hooks: AllocatorHooks,
     /// Whether it has ever reserved address space, which it can still use under a lower limit.
     has_reserved: bool,
 }
@@ -54,11 +60,12 @@ struct Limits {
 
 impl Allocator {
     /// One that has no settings.
-    pub(super) const FIXED: Allocator = Allocator { fit: |_| false, has_reserved: false };
+    pub(super) const FIXED: Allocator =
+        Allocator { hooks: AllocatorHooks { fit: |_| false, reusable_bytes: || 0 }, has_reserved: false };
 
     /// Fits it to the current limits. Call it before the first thread is started.
-    pub(crate) fn fit(fit: FitAllocator) -> Allocator {
-        Allocator { fit, has_reserved: fit(Limits::current(u64::MAX).on_mappings()) }
+    pub(crate) fn fit(hooks: AllocatorHooks) -> Allocator {
+        Allocator { hooks, has_reserved: (hooks.fit)(Limits::current(u64::MAX).on_mappings()) }
     }
 }
 
@@ -76,7 +83,7 @@ impl Memory {
     pub(super) fn refresh(&mut self) -> bool {
         let (before, current) = (self.limit(), Limits::current(self.resident_limit.load(Ordering::Relaxed)));
         if current.on_mappings() != self.limits.on_mappings() {
-            self.allocator.has_reserved |= (self.allocator.fit)(current.on_mappings());
+            self.allocator.has_reserved |= (self.allocator.hooks.fit)(current.on_mappings());
         }
         self.limits = current;
         self.limit() != before
@@ -100,9 +107,12 @@ impl Memory {
         let used = resident.saturating_sub(of_files);
         let unmapped =
             self.limits.address_space.saturating_sub(mapped).min(self.limits.data.saturating_sub(data));
+        // Freed memory may be too fragmented for a large buffer, so it makes up at most half of what is available.
+        let reusable = (self.allocator.hooks.reusable_bytes)().min(unmapped);
         let reserved =
             if self.allocator.has_reserved { data.saturating_sub(used + RESERVED_WASTE_BYTES) } else { 0 };
-        Some(self.limit().saturating_sub(used).min(unmapped.saturating_add(reserved)))
+        let available = self.limit().saturating_sub(used).min(unmapped.saturating_add(reserved));
+        Some(available.saturating_add(reusable))
     }
 }
 

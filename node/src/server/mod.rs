@@ -60,7 +60,7 @@ use tracing::{info, warn};
 
 pub use error::ServerError;
 pub(crate) use memory::Allocator;
-pub use memory::FitAllocator;
+pub use memory::AllocatorHooks;
 
 use crate::config::{NodeConfig, TICK, Tuning};
 use crate::engine::{Batch, CONTROLLER, Engine, EngineConfig, Input, Output};

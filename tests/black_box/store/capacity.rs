@@ -131,6 +131,64 @@ fn a_node_that_starts_under_a_low_limit_reserves_no_address_space() {
     assert!(bytes < 150_000_000, "{bytes}");
 }
 
+/// Each reply takes a buffer and frees it. Reads leave nothing in the log, so whatever grows is the allocator's.
+#[test]
+fn allocations_under_a_low_limit_leak_no_address_space() {
+    for at_start in ["--as=1900000000", "--as=unlimited"] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = Command::new("prlimit");
+        // Without an arena, the allocator is as short of room as one whose arenas are full.
+        command.env("MIMALLOC_ARENA_RESERVE", "0");
+        let (node, endpoint) =
+            serve(command.args([at_start, ORDEAL]).args(single(dir.path(), CLUSTER).get_args()));
+        set_limit(&node, Resource::As, Some(1_900_000_000));
+        await_memory_limit(&endpoint, 1_900_000_000);
+        let mut client = client(&endpoint);
+        client.put(b"key", &vec![7; VALUE_BYTES]).unwrap();
+        let mut least_bytes_in = |reads: usize| {
+            let sizes = (0..reads).map(|_| {
+                client.get(b"key", ReadLevel::Linearizable).unwrap();
+                address_space_bytes(&node)
+            });
+            sizes.min().unwrap()
+        };
+        let [_, before, _, after] = [100, 10, 1_000, 10].map(&mut least_bytes_in);
+        assert!(after < before + (16 << 20), "{at_start}: from {before} to {after} bytes");
+    }
+}
+
+/// The newest values lie at the end of the heap, so it cannot shrink.
+#[test]
+#[ignore = "long"]
+fn deleting_small_values_makes_room_under_a_low_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = Command::new("prlimit");
+    command.args(["--as=300000000", ORDEAL]).args(single(dir.path(), CLUSTER).get_args());
+    let (node, endpoint) = serve(command.args(["--quota-bytes", "1000000000"]));
+    let mut client = client(&endpoint);
+    let value = vec![7; 50_000];
+    let mut keys = Vec::new();
+    // The node holds writes back once a sixth of its memory is left.
+    client.set_deadline(Duration::from_secs(1));
+    loop {
+        let key = format!("k{}", keys.len()).into_bytes();
+        match client.put(&key, &value) {
+            Ok(_) => keys.push(key),
+            Err(_) if address_space_bytes(&node) > 245_000_000 => break,
+            // The machine is busy.
+            Err(_) => {}
+        }
+    }
+    client.set_deadline(TIMEOUT);
+    let (old, _newest) = keys.split_at(keys.len() * 9 / 10);
+    for key in old {
+        client.delete(key).unwrap();
+    }
+    for key in &old[..old.len() / 4] {
+        client.put(key, &value).unwrap();
+    }
+}
+
 #[test]
 #[ignore = "long"]
 fn a_node_follows_an_rlimit_that_changes_while_it_runs() {
