@@ -173,6 +173,16 @@ class _Response(HTTPResponse):
         super().__init__(sock, *arguments, **keywords)
         self.fp = _WholeLines(self.fp.detach())
 
+    def begin(self) -> None:
+        """Reads the head of the final reply. Of the interim ones (RFC 9110, 15.2), `http.client` skips only 100."""
+        super().begin()
+        while self.status < HTTPStatus.OK:
+            if self.status == HTTPStatus.SWITCHING_PROTOCOLS:
+                raise HTTPException("the server switched to another protocol")
+            # `begin` reads nothing while it has headers.
+            self.headers = None  # type: ignore[assignment]
+            super().begin()
+
 
 def _target(path: str, query: Mapping[str, object] | None) -> str:
     if not path.startswith("/"):

@@ -9,6 +9,7 @@ import pytest
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n123"
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n123\r\n0\r\n\r\n"
+INTERIM = b"HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 X\r\nLink: </a>\r\n\r\n"
 
 
 def status(code, header=""):
@@ -74,6 +75,9 @@ REFUSABLE = ("PUT", {"refused": [409]})
         ([GET], [b"HTTP/1.0 200 OK\r\n\r\n"], "Failed"),
         ([GET], [b"HTTP/1.0 200 OK\r\n\r\n123"], "123"),
         ([PUT], [b"HTTP/1.0 200 OK\r\n\r\n"], ""),
+        ([GET], [INTERIM + OK], "123"),
+        ([REFUSABLE], [INTERIM + status(409)], "Failed"),
+        ([PUT], [b"HTTP/1.1 101 Switching Protocols\r\n\r\n" + OK], "Unknown"),
         ([PUT], [status(500)], "Unknown"),
         ([PUT], [status(409)], "Unknown"),
         ([PUT], [status(307, "Location: /other\r\n")], "Unknown"),
@@ -96,7 +100,7 @@ def test_an_operation_fails_only_if_it_cannot_have_written(requests, replies, ex
     assert len(client.server.requests) == len(replies) + 1
 
 
-@pytest.mark.parametrize("reply", [OK, CHUNKED])
+@pytest.mark.parametrize("reply", [OK, CHUNKED, INTERIM + OK])
 @pytest.mark.parametrize(("sent", "incomplete"), [(GET, "Failed"), (PUT, "Unknown")])
 def test_a_truncated_reply_is_never_an_answer(reply, sent, incomplete):
     lengths = range(len(reply) + 1)

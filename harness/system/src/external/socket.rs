@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use std::process::ChildStdin;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::{SockRef, TcpKeepalive};
@@ -126,6 +126,21 @@ impl Socket {
     fn http_head(&mut self, request: &HttpRequest) -> anyhow::Result<Head> {
         let host = self.0.get_ref().inner.peer_addr()?;
         self.send(request.encode(host).as_bytes())?;
+        loop {
+            let head = self.next_head()?;
+            match head.status {
+                101 => bail!("the server switched to another protocol"),
+                // Any number of interim responses may precede the final one (RFC 9110, section 15.2).
+                100..200 => {}
+                status if request.is_head() || matches!(status, 204 | 304) => {
+                    return Ok(Head { status, length: Some(0), chunked: false });
+                }
+                _ => return Ok(head),
+            }
+        }
+    }
+
+    fn next_head(&mut self) -> anyhow::Result<Head> {
         let status = self.line()?.split(' ').nth(1).and_then(|code| code.parse().ok());
         let status = status.context("the reply is not HTTP")?;
         let mut length = None;
@@ -136,9 +151,6 @@ impl Socket {
                 "transfer-encoding" => chunked = value.contains("chunked"),
                 _ => {}
             }
-        }
-        if request.is_head() || matches!(status, 204 | 304) {
-            return Ok(Head { status, length: Some(0), chunked: false });
         }
         Ok(Head { status, length, chunked })
     }

@@ -204,6 +204,12 @@ fn the_redis_preset_knows_the_crash_banner_of_valkey() {
 fn a_write_fails_only_if_it_was_definitely_rejected_and_is_never_resent() {
     for (response, expected) in [
         ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nd\r\n{\"header\":{}}\r\n0\r\n\r\n", "ok"),
+        (
+            "HTTP/1.1 102 X\r\n\r\nHTTP/1.1 103 X\r\nLink: </>\r\n\r\nHTTP/1.1 200 OK\r\n\r\n{\"header\":{}}",
+            "ok",
+        ),
+        ("HTTP/1.1 101 Switching Protocols\r\n\r\nHTTP/1.1 200 OK\r\n\r\n{\"header\":{}}", "unknown"),
+        ("HTTP/1.1 102 Processing\r\n\r\n", "unknown"),
         ("HTTP/1.1 400 Bad Request\r\n\r\n{\"code\":3}", "fail"),
         ("HTTP/1.1 503 Unavailable\r\n\r\n{\"code\":14}", "unknown"),
         ("HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n{", "unknown"),
