@@ -17,7 +17,7 @@ from .errors import Error
 from .model import Model
 from .parameters import Scalar, format_scalar
 from .result import CheckResult, Result
-from .system import System, command_of
+from .system import EXEC, System, command_of
 from .workload import Checker
 
 Target = Union[System, type, str, "os.PathLike[str]", None]
@@ -89,7 +89,7 @@ def check(
         if program is None or isinstance(program, (str, os.PathLike)):
             flags[role] = program
         elif isinstance(program, Sequence):
-            flags[role] = shlex.join(["env", *(os.fspath(word) for word in program)])
+            flags[role] = shlex.join([*EXEC, *(os.fspath(word) for word in program)])
         else:
             flags[role] = shlex.join(command_of(role, program))
     arguments = [argument for name, value in flags.items() for argument in _arguments(name, value)]

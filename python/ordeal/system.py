@@ -32,6 +32,8 @@ NATIVE = {
 EMULATED = {"set": "read write append", **dict.fromkeys(["log", "queue", "counter", "ids", "lock"], "read write cas")}
 # These are offered if the class has a method with their prefix, such as `bank_transfer`.
 PREFIXED = [*EMULATED, "watch", "listing", "bank", "rw-register", "jobs"]
+# Runs the words after it, whatever they contain. `env` would take a path with `=` for a variable.
+EXEC = ["sh", "-c", 'exec "$@"', "sh"]
 # These programs say nothing about the system that they run.
 INTERPRETER = re.compile(r"(python|pypy|node|java|ruby|perl|php|sh|bash|env)[0-9.]*")
 
@@ -116,7 +118,7 @@ def command_of(role: str, definition: object) -> list[str]:
     """Returns the command that runs a model or a checker outside a system file."""
     file, name = locate(definition)
     variables = [f"{key}={value}" for key, value in _Commands(split(file)[0]).env.items()]
-    return ["env", *variables, sys.executable, "-m", "ordeal", role, f"{file}:{name}"]
+    return ["env", *variables, *EXEC, sys.executable, "-m", "ordeal", role, f"{file}:{name}"]
 
 
 class _Commands:

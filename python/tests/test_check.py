@@ -34,3 +34,14 @@ def test_a_broken_program_is_no_verdict_and_a_wrong_flag_raises():
     assert result.outcome is Outcome.ERROR and "boom" in result.explanation
     with pytest.raises(ordeal.Error, match="stack"):
         ordeal.check("h.edn", model="stack")
+
+
+@pytest.mark.parametrize("directory", ["python=3", "it's a $HOME"])
+def test_a_program_runs_wherever_it_lies(directory, monkeypatch):
+    write_tickets(1, 2, 2)
+    Path(directory).mkdir()
+    python = Path(directory, "python").absolute()
+    python.symlink_to(sys.executable)
+    monkeypatch.setattr(sys, "executable", str(python))
+    assert ordeal.check("h.edn", model=subjects.Desk).outcome is Outcome.INVALID
+    assert "boom" in ordeal.check("h.edn", model=[python, "-c", "raise SystemExit('bo' + 'om')"]).explanation
