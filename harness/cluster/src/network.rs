@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_lab::net::impairment::ConnectionFault;
+use ordeal_lab::net::kernel::listeners::Listeners;
 use ordeal_lab::{Impairment, Impairments, LabKind, Link, PROBE_TIMEOUT, all_links};
 
 use crate::environment::{Environment, Purpose};
@@ -79,6 +80,11 @@ impl Network {
             0 => Err(Unmet("no connection was open, or the kernel cannot abort one").into()),
             count => Ok(format!("sockets aborted: {count}")),
         }
+    }
+
+    /// Returns the ports on which the nodes listen.
+    pub fn listeners(&self) -> anyhow::Result<Listeners> {
+        Listeners::read(&*self.env.lab)
     }
 
     /// Makes the turns of the nodes' conversations events, and numbers them from now on. Returns whether the network can.

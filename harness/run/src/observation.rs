@@ -60,7 +60,7 @@ impl Run<'_> {
         let report = move |Transition { node, port, is_open }| {
             hub.event(node, if is_open { Kind::Connect } else { Kind::Disconnect }, &port.to_string());
         };
-        ConnectionWatch::start(report).map(Some)
+        ConnectionWatch::start(cluster.network().listeners()?, report).map(Some)
     }
 
     fn cover(&self, cluster: &Cluster, own: &Memory) -> anyhow::Result<()> {

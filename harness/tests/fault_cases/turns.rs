@@ -12,17 +12,20 @@ use test_support::Need;
 use super::heals::{connect, is_silent, within};
 use super::{nodes, skip_if, wait_until};
 
+/// Above every port that Linux gives to an outgoing connection.
+const PORT: u16 = 61_616;
+
 /// Whether the point has been reached, and what becomes of its bytes.
 #[derive(Clone)]
 struct Hold(Arc<Mutex<(bool, Disposition)>>);
 
-/// Claims the end of the next bulk turn for each hold that it is given.
+/// Claims the end of the next bulk turn on [`PORT`] for each hold that it is given.
 #[derive(Default)]
 struct Watcher(Mutex<Option<Hold>>);
 
 impl TurnWatcher for Watcher {
     fn offer(&self, point: TurnPoint) -> Option<Box<dyn Claim>> {
-        let hold = self.0.locked().take_if(|_| point.to_string().ends_with("/bulk end"))?;
+        let hold = self.0.locked().take_if(|_| point.to_string() == format!("{PORT}/bulk end"))?;
         Some(Box::new(hold))
     }
 }
@@ -41,7 +44,9 @@ impl Claim for Hold {
 pub fn held() {
     skip_if(Need::PacketFaults.unmet());
     let lab = ordeal_lab::open(LabKind::Kernel, &nodes(2)).unwrap();
-    let listener = within(lab.as_ref(), 2, || TcpListener::bind("10.77.0.2:7000").unwrap());
+    let listener = within(lab.as_ref(), 2, || TcpListener::bind(("10.77.0.2", PORT)).unwrap());
+    // The watch sees the handshake of the second connection only.
+    let mut earlier = Some(within(lab.as_ref(), 1, || connect(&listener)));
     let watcher = Arc::new(Watcher::default());
     lab.watch_turns(Arc::<Watcher>::clone(&watcher)).unwrap();
     // It fits into the first congestion window, so no delay of the sender can look like its end.
@@ -49,7 +54,8 @@ pub fn held() {
     for disposition in [Disposition::Release, Disposition::Sever] {
         let hold = Hold(Arc::new(Mutex::new((false, Disposition::Hold))));
         *watcher.0.locked() = Some(hold.clone());
-        let (mut client, mut server) = within(lab.as_ref(), 1, || connect(&listener));
+        let (mut client, mut server) =
+            earlier.take().unwrap_or_else(|| within(lab.as_ref(), 1, || connect(&listener)));
         client.write_all(&message).unwrap();
         wait_until("the end is held", || hold.0.locked().0);
         let mut received = vec![0; message.len()];

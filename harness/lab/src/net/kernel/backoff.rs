@@ -7,9 +7,6 @@ use std::collections::HashSet;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use anyhow::Context;
-
-use super::namespace::Namespace;
 use super::sockets;
 use crate::Lab;
 
@@ -21,13 +18,7 @@ use crate::Lab;
 pub fn longest_backoff(lab: &dyn Lab) -> anyhow::Result<Duration> {
     let mut tables = String::new();
     for node in lab.members().into_keys() {
-        let Some(path) = lab.namespace(node) else { continue };
-        tables += &Namespace::open(&path)?.within(|| {
-            let ipv4 = std::fs::read_to_string("/proc/thread-self/net/tcp");
-            // A kernel may lack IPv6.
-            let ipv6 = std::fs::read_to_string("/proc/thread-self/net/tcp6").unwrap_or_default();
-            Ok(ipv4.with_context(|| format!("list the connections of {node}"))? + &ipv6)
-        })?;
+        tables += &sockets::read_tables(lab, node)?;
     }
     Ok(longest_in(&tables))
 }

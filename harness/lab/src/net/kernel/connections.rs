@@ -13,6 +13,7 @@ use anyhow::Context;
 use ordeal_base::node_id::NodeId;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
+use super::listeners::{End, Listeners};
 use super::node_at;
 
 const ETH_P_ALL: u16 = 3;
@@ -31,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Transition {
     /// The node that connected, or that closed first.
     pub node: NodeId,
-    /// The listening port. For a connection that opened before the watch began, the lower of its two ports.
+    /// The port that accepted the connection.
     pub port: u16,
     pub is_open: bool,
 }
@@ -49,13 +50,19 @@ enum ConnectionState {
     Closed,
 }
 
-/// By the two ends. Each segment is seen on both sides of the bridge.
 #[derive(Default)]
-struct Connections(HashMap<[(NodeId, u16); 2], ConnectionState>);
+struct Connections {
+    /// By the two ends. Each segment is seen on both sides of the bridge.
+    states: HashMap<[End; 2], ConnectionState>,
+    listeners: Listeners,
+}
 
 impl ConnectionWatch {
-    /// Must be called in the bridge's namespace.
-    pub fn start(report: impl Fn(Transition) + Send + 'static) -> anyhow::Result<ConnectionWatch> {
+    /// Must be called in the bridge's namespace. `listeners` name the connections that are already open.
+    pub fn start(
+        listeners: Listeners,
+        report: impl Fn(Transition) + Send + 'static,
+    ) -> anyhow::Result<ConnectionWatch> {
         let protocol = Protocol::from(i32::from(ETH_P_ALL.to_be()));
         let socket =
             Socket::new(Domain::PACKET, Type::DGRAM, Some(protocol)).context("open a packet socket")?;
@@ -73,7 +80,8 @@ impl ConnectionWatch {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread = std::thread::Builder::new().name("connections".to_owned()).spawn(move || {
-            let (mut connections, mut packet) = (Connections::default(), [0; SNAP_BYTES as usize]);
+            let mut connections = Connections { states: HashMap::new(), listeners };
+            let mut packet = [0; SNAP_BYTES as usize];
             while !stopped.load(Ordering::Relaxed) {
                 let length = (&socket).read(&mut packet).unwrap_or(0);
                 connections.observe(&packet[..length]).into_iter().for_each(&report);
@@ -100,11 +108,15 @@ impl Connections {
             Some((node, u16::from_be_bytes([tcp[port], tcp[port + 1]])))
         };
         let (from, to, flags) = (end(12, 0)?, end(16, 2)?, tcp[13]);
-        if self.0.len() >= CONNECTIONS_MAX {
-            self.0.clear();
+        if self.states.len() >= CONNECTIONS_MAX {
+            self.states.clear();
         }
         let ends = [from.min(to), from.max(to)];
-        let state = self.0.entry(ends).or_insert(ConnectionState::Open { port: from.1.min(to.1) });
+        if flags & (SYN | ACK) == SYN | ACK {
+            self.listeners.insert(from);
+        }
+        let port = self.listeners.port_of(from, to);
+        let state = self.states.entry(ends).or_insert(ConnectionState::Open { port });
         let (next, transition) = match (*state, flags & (SYN | ACK), flags & (FIN | RST) != 0) {
             (_, SYN, _) => (ConnectionState::Connecting, None),
             (ConnectionState::Connecting, _, false) if flags & SYN != 0 => (
@@ -128,6 +140,7 @@ mod tests {
     #[test]
     fn a_connection_opens_and_closes_once_and_a_refused_one_never() {
         let mut connections = Connections::default();
+        connections.listeners.insert((NodeId(2), 61_616));
         let mut observe = |from: (u8, u16), to: (u8, u16), flags: u8| {
             let mut packet = vec![0x45, 0, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 10, 77, 0, from.0, 10, 77, 0, to.0];
             packet.extend([from.1.to_be_bytes(), to.1.to_be_bytes()].concat());
@@ -147,5 +160,6 @@ mod tests {
             [Some((2, 2_380, false)), None]
         );
         assert_eq!([observe(harness, server, SYN), observe(server, harness, SYN | ACK)], [None, None]);
+        assert_eq!(observe(client, (2, 61_616), FIN | ACK), Some((1, 61_616, false)), "it was open before");
     }
 }

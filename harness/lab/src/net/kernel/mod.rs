@@ -7,6 +7,7 @@
 pub mod backoff;
 pub mod connections;
 pub(crate) mod firewall;
+pub mod listeners;
 mod lost_segments;
 mod meter;
 pub(crate) mod namespace;
@@ -37,6 +38,7 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use self::firewall::{Firewall, PROGRAMS, RuleSetter, Rules};
+use self::listeners::Listeners;
 use self::lost_segments::Route;
 use self::meter::Meter;
 use self::namespace::Namespace;
@@ -433,17 +435,19 @@ impl Lab for KernelLab {
         if state.shaper.is_none() {
             state.shaper = Some(self.open_shaper(state.journal.clone())?);
         }
-        if let Some(shaper) = &state.shaper {
-            shaper.watch_turns(watcher)?;
-        }
-        state.watches_turns = true;
-        let applied = self.apply(&mut state);
+        let was_watching = std::mem::replace(&mut state.watches_turns, true);
         // A kernel may have the queue but lack the iptables target that fills it.
-        if applied.is_err() {
+        if let Err(error) = self.apply(&mut state) {
             state.watches_turns = false;
             self.apply(&mut state)?;
+            return Err(error);
         }
-        applied
+        // From here on, the shaper sees each handshake.
+        let listeners = if was_watching { Listeners::default() } else { Listeners::read(self)? };
+        match &state.shaper {
+            Some(shaper) => shaper.watch_turns(watcher, listeners),
+            None => Ok(()),
+        }
     }
 
     fn reset(&self, links: &BTreeSet<Link>) -> anyhow::Result<usize> {

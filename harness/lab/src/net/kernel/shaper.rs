@@ -28,6 +28,7 @@ use ordeal_base::rng::{Stream, derive};
 use ordeal_base::threads::Lock;
 
 use super::METER_PORT;
+use super::listeners::Listeners;
 use super::queue::{self, Queue, QueuedPacket};
 use super::turns::{Output, TurnWatcher, Turns};
 use crate::net::impairment::datagram;
@@ -154,9 +155,13 @@ impl Shaper {
         self.query(|worker| worker.held.iter().map(|packet| packet.link).collect())
     }
 
-    /// Begins to number the turns anew. Only the first watcher counts.
-    pub(crate) fn watch_turns(&self, watcher: Arc<dyn TurnWatcher>) -> anyhow::Result<()> {
-        self.query(|worker| worker.turns.get_or_insert_with(|| Turns::new(watcher)).restart())
+    /// Begins to number the turns anew. Only the arguments of the first call count.
+    pub(crate) fn watch_turns(
+        &self,
+        watcher: Arc<dyn TurnWatcher>,
+        listeners: Listeners,
+    ) -> anyhow::Result<()> {
+        self.query(|worker| worker.turns.get_or_insert_with(|| Turns::new(watcher, listeners)).restart())
     }
 
     /// Runs `request` on the thread, and waits for its result.

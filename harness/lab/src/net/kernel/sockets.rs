@@ -1,7 +1,13 @@
-//! Parses the kernel's tables of TCP sockets, `/proc/net/tcp` and `/proc/net/tcp6`.
+//! Reads the kernel's tables of TCP sockets, `/proc/net/tcp` and `/proc/net/tcp6`.
 
 use std::net::SocketAddrV4;
 use std::time::Duration;
+
+use anyhow::Context;
+use ordeal_base::node_id::NodeId;
+
+use super::namespace::Namespace;
+use crate::Lab;
 
 const LISTEN_STATE: &str = "0A";
 /// The timers for lost data, and for the probes of a closed window.
@@ -30,6 +36,17 @@ pub struct Socket {
 #[must_use]
 pub fn parse(tables: &str) -> Vec<Socket> {
     tables.lines().filter_map(parse_row).collect()
+}
+
+/// Returns the tables of a node, which are empty unless it has a network of its own.
+pub(super) fn read_tables(lab: &dyn Lab, node: NodeId) -> anyhow::Result<String> {
+    let Some(path) = lab.namespace(node) else { return Ok(String::new()) };
+    Namespace::open(&path)?.within(|| {
+        let ipv4 = std::fs::read_to_string("/proc/thread-self/net/tcp");
+        // A kernel may lack IPv6.
+        let ipv6 = std::fs::read_to_string("/proc/thread-self/net/tcp6").unwrap_or_default();
+        Ok(ipv4.with_context(|| format!("list the connections of {node}"))? + &ipv6)
+    })
 }
 
 fn parse_row(line: &str) -> Option<Socket> {

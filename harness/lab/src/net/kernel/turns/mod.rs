@@ -22,6 +22,7 @@ use ordeal_base::node_id::NodeId;
 
 use self::gate::Gate;
 pub(super) use self::gate::Output;
+use super::listeners::Listeners;
 use crate::Link;
 use crate::net::impairment::datagram::{self, TcpHeader};
 
@@ -64,7 +65,7 @@ pub enum Disposition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TurnPoint {
     pub link: Link,
-    /// The lower port of the connection, which is the one that listens.
+    /// The port that accepted the connection.
     pub port: u16,
     pub turn: Turn,
     pub position: Position,
@@ -92,6 +93,7 @@ pub enum Position {
 /// The conversations on all links. `P` is the handle of a packet that waits in a queue.
 pub(super) struct Turns<P> {
     watcher: Arc<dyn TurnWatcher>,
+    listeners: Listeners,
     /// By the two nodes in ascending order, and the port.
     conversations: HashMap<(NodeId, NodeId, u16), Conversation>,
     flows: HashMap<FlowId, Flow>,
@@ -107,6 +109,8 @@ struct FlowId {
     to: NodeId,
     source_port: u16,
     destination_port: u16,
+    /// The one of these two that accepted the connection.
+    port: u16,
 }
 
 struct Flow {
@@ -129,9 +133,10 @@ struct Progress {
 }
 
 impl<P> Turns<P> {
-    pub(super) fn new(watcher: Arc<dyn TurnWatcher>) -> Self {
+    pub(super) fn new(watcher: Arc<dyn TurnWatcher>, listeners: Listeners) -> Self {
         Turns {
             watcher,
+            listeners,
             conversations: HashMap::new(),
             flows: HashMap::new(),
             lengths: HashMap::new(),
@@ -148,7 +153,13 @@ impl<P> Turns<P> {
     pub(super) fn admit(&mut self, link: Link, packet: &[u8], handle: P, now: Instant) -> Option<P> {
         let Some(header) = datagram::tcp_header(packet) else { return Some(handle) };
         let TcpHeader { source_port, destination_port, .. } = header;
-        let id = FlowId { from: link.from, to: link.to, source_port, destination_port };
+        let source = (link.from, source_port);
+        let destination = (link.to, destination_port);
+        if header.has(TcpHeader::SYN) {
+            self.listeners.insert(if header.has(TcpHeader::ACK) { source } else { destination });
+        }
+        let port = self.listeners.port_of(source, destination);
+        let id = FlowId { from: link.from, to: link.to, source_port, destination_port, port };
         if header.has(TcpHeader::SYN) {
             self.conversations.remove(&id.conversation());
             self.flows.remove(&id);
@@ -156,9 +167,9 @@ impl<P> Turns<P> {
         }
         let bytes = datagram::payload_length(packet);
         for turn in self.begun_turns(id, header.sequence, bytes, now) {
-            let previous_bytes = self.lengths.insert((id.port(), turn), bytes);
+            let previous_bytes = self.lengths.insert((id.port, turn), bytes);
             if !self.gates.contains_key(&id)
-                && let Some((position, claim)) = self.offer(link, id.port(), turn)
+                && let Some((position, claim)) = self.offer(link, id.port, turn)
             {
                 let expected_bytes = previous_bytes.unwrap_or(bytes);
                 self.gates.insert(id, Gate::new(link, claim, packet, position, expected_bytes, now));
@@ -212,14 +223,14 @@ impl<P> Turns<P> {
         if number <= TURNS_MAX && progress.bytes == bytes {
             begun.push(Turn::Number(number));
         } else if number <= TURNS_MAX {
-            self.lengths.insert((id.port(), Turn::Number(number)), progress.bytes);
+            self.lengths.insert((id.port, Turn::Number(number)), progress.bytes);
         }
 
         // 3. A full segment does the same for a bulk turn.
         if bytes >= FULL_SEGMENT_BYTES {
             let longer = flow.bulk.and_then(|bulk| bulk.continued(bytes, now));
             match longer {
-                Some(longer) => _ = self.lengths.insert((id.port(), Turn::Bulk), longer.bytes),
+                Some(longer) => _ = self.lengths.insert((id.port, Turn::Bulk), longer.bytes),
                 None => begun.push(Turn::Bulk),
             }
             flow.bulk = Some(longer.unwrap_or(first));
@@ -260,12 +271,8 @@ impl Turn {
 }
 
 impl FlowId {
-    fn port(self) -> u16 {
-        self.source_port.min(self.destination_port)
-    }
-
     fn conversation(self) -> (NodeId, NodeId, u16) {
-        (self.from.min(self.to), self.from.max(self.to), self.port())
+        (self.from.min(self.to), self.from.max(self.to), self.port)
     }
 }
 

@@ -26,8 +26,9 @@ struct Hold {
     disposition: Option<Disposition>,
 }
 
-/// One connection from n1 to port 7 of n2.
+/// One connection from n1 to a port of n2.
 struct Wire {
+    port: u16,
     watcher: Arc<Watcher>,
     turns: Turns<Vec<u8>>,
     now: Instant,
@@ -62,8 +63,16 @@ impl Claim for Arc<Mutex<Hold>> {
 impl Wire {
     fn new(wanted: &'static str) -> Wire {
         let watcher = Arc::new(Watcher { wanted: wanted.into(), ..Watcher::default() });
-        let turns = Turns::new(Arc::<Watcher>::clone(&watcher));
-        Wire { watcher, turns, now: Instant::now(), written: HashMap::new(), received: 0, resets: Vec::new() }
+        let turns = Turns::new(Arc::<Watcher>::clone(&watcher), Listeners::default());
+        Wire {
+            port: 7,
+            watcher,
+            turns,
+            now: Instant::now(),
+            written: HashMap::new(),
+            received: 0,
+            resets: Vec::new(),
+        }
     }
 
     /// Sends new bytes in segments, as TCP would.
@@ -76,7 +85,7 @@ impl Wire {
     }
 
     fn send(&mut self, link: Link, offset: u32, bytes: u32, flags: u8) {
-        let ports = if link == REQUEST { [CLIENT_PORT, 7] } else { [7, CLIENT_PORT] };
+        let ports = if link == REQUEST { [CLIENT_PORT, self.port] } else { [self.port, CLIENT_PORT] };
         let mut packet = vec![0; 40 + bytes as usize];
         packet[0] = 0x45;
         packet[2..4].copy_from_slice(&u16::try_from(40 + bytes).unwrap().to_be_bytes());
@@ -140,6 +149,22 @@ fn an_answer_or_a_pause_ends_a_turn_and_a_connection_begins_anew() {
     wire.send(REQUEST, 0, 0, TcpHeader::SYN);
     wire.write(REQUEST, 1);
     assert_eq!(wire.begun_turns(), "7/1");
+}
+
+#[test]
+fn a_turn_has_the_port_that_listens_also_if_that_is_the_higher() {
+    for has_seen_handshake in [true, false] {
+        let mut wire = Wire { port: 61_616, ..Wire::new("") };
+        if has_seen_handshake {
+            wire.send(REQUEST, 0, 0, TcpHeader::SYN);
+            wire.send(REPLY, 0, 0, TcpHeader::SYN | TcpHeader::ACK);
+        } else {
+            wire.turns.listeners.insert((REQUEST.to, wire.port));
+        }
+        wire.write(REQUEST, 10);
+        wire.write(REPLY, 10);
+        assert_eq!(wire.begun_turns(), "61616/1 61616/2");
+    }
 }
 
 #[test]
