@@ -89,7 +89,7 @@ impl Stamp {
             return Some(stamp);
         }
         if let Ok(date) = text.parse::<Timestamp>() {
-            let time_ns = u64::try_from(date.as_nanosecond()).ok().filter(|time_ns| *time_ns < TIME_MAX);
+            let time_ns = since_epoch_ns(date, text).filter(|time_ns| *time_ns < TIME_MAX);
             return Some(time_ns.map_or(Stamp::Missing, |time_ns| Stamp::Date { time_ns }));
         }
         // A negative number, an infinite one, or one with an exponent.
@@ -100,10 +100,7 @@ impl Stamp {
             return Some(Stamp::Missing);
         }
         let date = Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok()?;
-        Some(
-            u64::try_from(date.as_nanosecond())
-                .map_or(Stamp::Missing, |time_ns| Stamp::LocalDate { time_ns }),
-        )
+        Some(since_epoch_ns(date, text).map_or(Stamp::Missing, |time_ns| Stamp::LocalDate { time_ns }))
     }
 
     /// Completes a sentence about a field that holds no time.
@@ -155,5 +152,33 @@ impl Stamp {
         let digits = fraction.bytes().chain(std::iter::repeat(b'0')).take(9);
         let billionths = digits.fold(0, |number, digit| number * 10 + u64::from(digit - b'0'));
         Some(Stamp::Number { whole, billionths })
+    }
+}
+
+/// Returns the time of a date that was parsed from `text`.
+///
+/// jiff reads a leap second as the second before it, which would put it before earlier events. All of it counts as the
+/// last instant of its minute instead, which can only make times equal. No other field of a date can be 60.
+fn since_epoch_ns(date: Timestamp, text: &str) -> Option<u64> {
+    let time_ns = u64::try_from(date.as_nanosecond()).ok()?;
+    Some(if text.contains(":60") {
+        (time_ns / BILLION * BILLION).saturating_add(BILLION - 1)
+    } else {
+        time_ns
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leap_second_lies_between_its_neighbours() {
+        for zone in ["Z", "", "+01:00"] {
+            let time_ns = |date: &str| Stamp::of_text(&format!("{date}{zone}")).unwrap().to_ns(None).unwrap();
+            let leap_ns = time_ns("2016-12-31T23:59:60.3");
+            assert!(time_ns("2016-12-31T23:59:59.9") < leap_ns, "{zone}");
+            assert!(leap_ns < time_ns("2017-01-01T00:00:00"), "{zone}");
+        }
     }
 }
