@@ -35,6 +35,15 @@ fn etcd_survives_a_power_loss_only_with_fsync() {
     assert_eq!(stored["systems"][0]["parameters"]["fsync"][0], "off");
 }
 
+/// etcd sends a notice only to a watcher that has had no event since the last one, so the rate is low.
+#[test]
+fn etcd_sends_its_periodic_progress_notices_within_a_run() {
+    let Some(example) = Example::needing("etcd") else { return };
+    example.write("goal", &super::example::until_completed(60));
+    example.run("run --system etcd --nodes 1 --workload watch --rate 20 --time 3s --schedule goal").exits(0);
+    assert!(example.read("ordeal-runs/latest/history.jsonl").contains("\"progress\""));
+}
+
 #[test]
 fn nats_keeps_its_log_through_a_kill_but_not_through_a_power_loss() {
     let Some(example) = Example::needing("nats") else { return };
