@@ -78,6 +78,12 @@ fn the_grown_cluster_backup_runs_and_night_of_437a387_open() {
     check_release("437a387");
 }
 
+#[test]
+#[ignore = "long"]
+fn the_secret_shrunk_run_export_night_and_table_of_96000fc_open() {
+    check_release("96000fc");
+}
+
 /// The signatures are those that the nights of earlier releases gave these runs.
 #[test]
 fn runs_with_and_without_version_1_of_the_problems_file_have_their_signatures() {
