@@ -4,8 +4,6 @@
 export CARGO_INCREMENTAL=0
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR=$target
-# All steps share one debug build, which includes the mutants.
-build=(--locked --features mutants)
 pytest=pytest==9.2.0
 work=$(mktemp -d)
 trap 'jobs -pr | xargs -r kill; rm -rf "$work"' EXIT
