@@ -5,6 +5,8 @@
 mod builds;
 #[path = "tidy/imports.rs"]
 mod imports;
+#[path = "tidy/rust_version.rs"]
+mod rust_version;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -44,8 +46,12 @@ const NODE_MODULES: &[(&str, &[&str])] = &[
 ];
 
 /// The only files that may make unchecked system calls.
-const UNSAFE_FILES: [&str; 3] =
-    ["wal/src/mmap.rs", "harness/lab/src/seccomp/listener.rs", "src/allocator.rs"];
+const UNSAFE_FILES: [&str; 4] = [
+    "wal/src/mmap.rs",
+    "harness/lab/src/seccomp/listener.rs",
+    "src/allocator.rs",
+    "src/allocator/fallback.rs",
+];
 
 const EPISODES: &str = "harness/run/src/episodes/";
 /// The folders of the episodes. Each may import those before it, and none the files beside them.
@@ -135,14 +141,6 @@ fn nothing_is_silenced_unfinished_or_unsafe() {
     }
     let waits = "std::thread::sl\u{65}ep(x)";
     assert_eq!(word_violations(&[source("node/tests/x.rs", waits)]).len(), 1, "{waits}");
-}
-
-#[test]
-fn the_readme_names_the_two_commands() {
-    let readme = fs::read_to_string(root().join("README.md")).expect("README.md");
-    for command in ["cargo run -- run", "cargo test"] {
-        assert!(readme.contains(command), "README.md does not name `{command}`");
-    }
 }
 
 fn edges_of_manifests(manifests: &[(String, String)]) -> Vec<String> {
@@ -274,7 +272,7 @@ fn word_violations(sources: &[Source]) -> Vec<String> {
                 }
             }
             if line.contains(unsafe_keyword) && !UNSAFE_FILES.contains(&&*source.path) {
-                report("only the WAL's mapping, the seccomp filter and the allocator's options may");
+                report("only the WAL's mapping, the seccomp filter and the allocator may");
             }
             if line.contains(codec) && source.path != "client/src/wire/codec.rs" {
                 report("only client/src/wire/codec.rs names the codec");

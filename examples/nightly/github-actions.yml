@@ -1,5 +1,8 @@
 # Copy to .github/workflows/nightly.yml. Four machines test for five hours, and one job merges their results.
 # The merged results are cached, so the next night replays their failures and knows which ones are new.
+#
+# That takes about 36,000 runner minutes a month, and up to 16 GiB of artifacts. In a private repository, it is far beyond
+# GitHub's free quota. The workflow in docs/tutorial.md fits that quota.
 name: nightly
 
 on:
@@ -23,6 +26,7 @@ jobs:
         with:
           name: ordeal
           path: target/release/ordeal
+          retention-days: 1
 
   test:
     needs: build
@@ -90,6 +94,7 @@ jobs:
         with:
           name: ordeal-nightly
           path: results.tar
+          retention-days: 7
           overwrite: true
       - uses: actions/cache/save@v6
         if: ${{ !cancelled() && steps.summary.outcome == 'success' }}

@@ -2,7 +2,7 @@
 # Each task of this array tests one shard of a night. Submit it, and the merge after it, from a directory that all
 # machines share. Arguments go to `ordeal nightly`.
 #
-#   job=$(sbatch --parsable slurm-test.sbatch --system etcd)
+#   job=$(sbatch --parsable slurm-test.sbatch --system etcd | cut -d ';' -f 1)
 #   sbatch --dependency="afterany:$job" slurm-merge.sbatch "$job"
 #
 #SBATCH --job-name=ordeal-test

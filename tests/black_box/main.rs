@@ -61,6 +61,7 @@ mod own_models;
 mod peer_results;
 mod power;
 mod rare_states;
+mod recipes;
 mod reference;
 mod released_data;
 mod repairs;
