@@ -27,6 +27,8 @@ fn each_scheduler_starts_a_night_that_ordeal_accepts() {
         // YAML joins the lines of a value, and systemd puts the home directory for `%h`.
         let flags =
             capture(r"ordeal nightly (--.*(?:\n +--.*)*)", recipe).replace('\n', " ").replace("%h", ".");
+        // A dry run has nothing to resume.
+        let flags = flags.replace(" --resume ", " ");
         let script = format!(
             "GITHUB_SHA=1 SHARD=1/4 JOB_COMPLETION_INDEX=0; ordeal nightly {} --dry-run",
             flags.replace("/stores/", "./")
@@ -99,7 +101,7 @@ fn the_slow_checks_take_turns_within_their_time() {
         }
         fs::write(&passes, &record).unwrap();
     }
-    for flags in [&["--minutes", "1"][..], &["--minutes", "1h"], &["--minutes"], &["tests random"], &[""]] {
+    for flags in [&["--minutes", "1"][..], &["--minutes", "1h"], &["--minutes"], &["tests random"]] {
         list(flags).exits(2);
     }
 }

@@ -8,8 +8,8 @@ use regex_lite::Regex;
 use super::root;
 
 const REQUIRED: &str = env!("CARGO_PKG_RUST_VERSION");
-/// The files that people read or run. Stored runs and public histories are not among them.
-const EXTENSIONS: [&str; 8] = ["md", "toml", "yml", "yaml", "rs", "py", "sh", "sbatch"];
+/// Manuals, manifests and recipes. Source code names only the versions that programs under test were built with.
+const EXTENSIONS: [&str; 6] = ["md", "toml", "yml", "yaml", "sh", "sbatch"];
 const GENERATED_DIRS: [&str; 5] = ["target", ".git", "node_modules", "ordeal-runs", "ordeal-nightly"];
 
 #[test]

@@ -134,7 +134,7 @@ fn a_node_that_starts_under_a_low_limit_reserves_no_address_space() {
 /// Each reply takes a buffer and frees it. Reads leave nothing in the log, so whatever grows is the allocator's.
 #[test]
 fn allocations_under_a_low_limit_leak_no_address_space() {
-    for at_start in ["--as=1900000000", "--as=unlimited"] {
+    for at_start in ["--as=1900000000:unlimited", "--as=unlimited"] {
         let dir = tempfile::tempdir().unwrap();
         let mut command = Command::new("prlimit");
         // Without an arena, the allocator is as short of room as one whose arenas are full.
