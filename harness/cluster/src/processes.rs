@@ -255,7 +255,10 @@ impl Processes {
         })?;
         self.disks.note_power_loss(&Vec::from_iter(reports.iter().map(|report| report.amount)));
         for process in &processes {
-            if let Some(since) = process.serving_since() {
+            if let Some(listening) = process.serving_since() {
+                // A server may open its port before it writes its pid file or its lock file.
+                let since =
+                    self.env.hub.warm_since(process.node()).map_or(listening, |warm| warm.max(listening));
                 self.strays().watch(&*self.env.system, &self.env.dir, process.node(), since);
             }
         }

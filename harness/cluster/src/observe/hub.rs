@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use nix::errno::Errno;
 use ordeal_base::mask;
@@ -107,6 +107,8 @@ struct Node {
     phase: Phase,
     /// Until when a node that is no longer waited for counts as starting, unless it answers earlier.
     warming_until_ns: u64,
+    /// The end of that time for its latest start, on the clock of file times. It outlasts the process.
+    warm_since: Option<SystemTime>,
     leads: Option<bool>,
     last_call: u32,
     exits: u64,
@@ -143,7 +145,7 @@ impl Hub {
     pub fn event(&self, node: NodeId, kind: Kind, text: &str) {
         let mut state = self.state.locked();
         if kind == Kind::Ack {
-            state.nodes.entry(node).or_default().warming_until_ns = 0;
+            state.nodes.entry(node).or_default().note_answer();
         }
         state.observe((self.clock)(), node, kind, &[text, text]);
     }
@@ -161,6 +163,7 @@ impl Hub {
             phase: node_state.phase,
             leads: node_state.leads.map(|_| false),
             exits: node_state.exits + 1,
+            warm_since: node_state.warm_since,
             ..Node::default()
         };
     }
@@ -171,7 +174,15 @@ impl Hub {
 
     /// Lets a node count as starting until it answers a probe or a write. Many servers listen before they recover.
     pub(crate) fn await_answer(&self, node: NodeId) {
-        self.state.locked().nodes.entry(node).or_default().warming_until_ns = (self.clock)() + WARM_UP_NS;
+        let mut state = self.state.locked();
+        let node_state = state.nodes.entry(node).or_default();
+        node_state.warming_until_ns = (self.clock)() + WARM_UP_NS;
+        node_state.warm_since = Some(SystemTime::now() + Duration::from_nanos(WARM_UP_NS));
+    }
+
+    /// Returns when a node's latest restart stopped counting as starting, or will stop at the latest.
+    pub(crate) fn warm_since(&self, node: NodeId) -> Option<SystemTime> {
+        self.state.locked().nodes.get(&node)?.warm_since
     }
 
     pub fn is_starting(&self, node: NodeId) -> bool {
@@ -183,7 +194,7 @@ impl Hub {
         let before = {
             let mut state = self.state.locked();
             let node_state = state.nodes.entry(node).or_default();
-            node_state.warming_until_ns = 0;
+            node_state.note_answer();
             node_state.leads.replace(leads)
         };
         if leads && before != Some(true) {
@@ -394,6 +405,12 @@ impl Hub {
 }
 
 impl Node {
+    fn note_answer(&mut self) {
+        if std::mem::take(&mut self.warming_until_ns) != 0 {
+            self.warm_since = self.warm_since.min(Some(SystemTime::now()));
+        }
+    }
+
     fn is_starting(&self, at_ns: u64) -> bool {
         self.phase != Phase::Ready || at_ns < self.warming_until_ns
     }
@@ -570,5 +587,21 @@ mod tests {
         let journal = String::from_utf8(hub.take_journal()).unwrap();
         assert!((8 << 20..9 << 20).contains(&journal.len()), "{}", journal.len());
         assert!(journal.ends_with("\"class\":\"log rare\",\"n\":1,\"text\":\"rare\"}\n"));
+    }
+
+    #[test]
+    fn a_restart_lasts_until_the_first_answer_and_is_remembered_after_an_exit() {
+        let hub = Hub::new(Arc::new(|| 0));
+        let node = NodeId(1);
+        let listening = SystemTime::now();
+        hub.await_answer(node);
+        assert!(hub.warm_since(node) >= Some(listening + Duration::from_nanos(WARM_UP_NS)));
+
+        hub.event(node, Kind::Ack, "");
+        let answered = hub.warm_since(node);
+        assert!(Some(listening) <= answered && answered <= Some(SystemTime::now()));
+        hub.probed(node, false);
+        hub.exited(node);
+        assert_eq!(hub.warm_since(node), answered);
     }
 }
