@@ -144,7 +144,7 @@ fn ignored_signals_cut_no_transfer_short() {
     assert!(stall_count(&summary) > 0, "{summary}");
 }
 
-/// Signals for a whole process with several threads are hidden only if those threads get a processor in time.
+/// Each child that exits signals the whole process, and any of its threads may take that.
 #[test]
 #[ignore = "long"]
 fn slow_twenty_runs_with_stalls_give_no_false_alarm() {

@@ -31,7 +31,9 @@ const TICK: Duration = Duration::from_millis(1);
 const ATTACH_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a running thread may take to stop. It only needs a processor.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
-/// How long a thread that a signal has woken may take to report that.
+/// How long a thread that a signal has woken may run before it reports that. One that runs longer was not woken by it.
+const SIGNAL_PROCESSOR_TIME_MAX: Duration = Duration::from_millis(10);
+/// The same in real time, on a kernel that does not count the time of threads.
 const SIGNAL_TIME_MAX: Duration = Duration::from_millis(100);
 const OPTIONS: Options = Options::PTRACE_O_TRACECLONE
     .union(Options::PTRACE_O_TRACEFORK)
@@ -350,12 +352,7 @@ impl<'a, 'b> Session<'a, 'b> {
 
     /// Lets a stopped thread go on. That fails only if it has been killed, which it then reports.
     fn resume(&mut self, id: Pid, signal: Option<Signal>) {
-        // A signal for the whole process wakes one thread, but any may take it. If this one did, the other would return
-        // from its call early without a stop, so that nothing could hide that.
-        let deadline = Instant::now() + SIGNAL_TIME_MAX;
-        while threads::is_signal_under_way(id) && Instant::now() < deadline {
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        await_signal_takers(id);
         if self.is_ending && !threads::has_pending_trap(id) {
             let _ = ptrace::detach(id, signal);
             self.threads.remove(&id);
@@ -404,4 +401,23 @@ impl<'a, 'b> Session<'a, 'b> {
 
 fn disarm(program: &Program) {
     program.modules.iter().for_each(|module| program.set_all(module, &|_| false));
+}
+
+/// Waits until no other thread of a stopped thread's process is on its way to take a signal.
+///
+/// A signal for the whole process wakes one thread, but any may take it. If the stopped one did, the other would return
+/// from its call early without a stop, so that nothing could hide that. On a busy machine the other may wait long for a
+/// processor, so only the time in which it runs counts.
+fn await_signal_takers(id: Pid) {
+    let began = Instant::now();
+    let mut first_times = BTreeMap::new();
+    let mut may_report = |taker: Pid| match threads::processor_time(taker) {
+        Some(time) => {
+            time.saturating_sub(*first_times.entry(taker).or_insert(time)) < SIGNAL_PROCESSOR_TIME_MAX
+        }
+        None => began.elapsed() < SIGNAL_TIME_MAX,
+    };
+    while threads::signal_takers(id).into_iter().any(&mut may_report) && began.elapsed() < RELEASE_TIME_MAX {
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }

@@ -1,6 +1,7 @@
 //! Reads the state of a process's threads from `/proc`, without stopping them.
 
 use std::fs;
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, gettid};
@@ -62,15 +63,22 @@ pub(super) fn has_pending_trap(thread: Pid) -> bool {
     has_signal(thread, "SigPnd", Signal::SIGTRAP)
 }
 
-/// Returns whether another thread of the process may be on its way to take a signal that has no handler.
-pub(super) fn is_signal_under_way(thread: Pid) -> bool {
+/// Returns the other threads of the process that may be on their way to take a signal that has no handler.
+pub(super) fn signal_takers(thread: Pid) -> Vec<Pid> {
     let pending = signal_set(thread, "ShdPnd");
     if pending == 0 {
-        return false;
+        return Vec::new();
     }
     let unhandled = pending & !signal_set(thread, "SigCgt");
     let is_running = |other: Pid| status_field(other, "State").is_some_and(|state| state.starts_with('R'));
-    of(thread).into_iter().any(|other| is_running(other) && unhandled & !signal_set(other, "SigBlk") != 0)
+    let may_take = |other: &Pid| is_running(*other) && unhandled & !signal_set(*other, "SigBlk") != 0;
+    of(thread).into_iter().filter(may_take).collect()
+}
+
+/// Returns how long a thread has had a processor, if the kernel counts that.
+pub(super) fn processor_time(thread: Pid) -> Option<Duration> {
+    let counters = std::fs::read_to_string(format!("/proc/{thread}/task/{thread}/schedstat")).ok()?;
+    counters.split(' ').next()?.parse().ok().map(Duration::from_nanos)
 }
 
 /// Returns how often a thread has gone to sleep or stopped.
