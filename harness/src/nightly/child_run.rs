@@ -216,6 +216,12 @@ impl ChildRun {
         self.was_too_fast() || is_undecided || weak.any(|weak| weak.kind == Weakness::FEW_OPERATIONS)
     }
 
+    /// Returns whether it is a crash test whose time ended before it could decide anything.
+    pub(super) fn has_run_out_of_time(&self) -> bool {
+        let mut weak = self.crash_test.iter().flat_map(|(summary, _)| summary.weaknesses());
+        self.code == Cause::Undecided.code() && weak.any(|weak| weak.kind == UNTRIED_CLASSES)
+    }
+
     pub(super) fn has_not_started(&self) -> bool {
         self.code == Cause::SetUp.code() && self.load_ms() == 0
     }

@@ -150,6 +150,10 @@ impl Runner<'_> {
                     }
                     let purpose = Purpose::Explore { profile: profile.clone(), speed: None, retry_of: None };
                     self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
+                } else if optional.is_some() && is_untestable && outcome.has_run_out_of_time() {
+                    // That may be the machine's fault, so the profile keeps its turns.
+                    self.log(&job.task, &format!("not counted: {}", outcome.message()));
+                    self.scheduler.charge(profile, self.now_ms() - job.started_ms);
                 } else if optional.is_some_and(|it| {
                     is_refused || is_untestable || (has_not_started && it.has_flag("--speed"))
                 }) {
