@@ -129,7 +129,8 @@ def debian_version(name: str) -> str:
         raise InstallError(f"{name} comes from Debian\nhint: this row needs Debian 12")
     query = ["dpkg-query", "--show", "--showformat=${db:Status-Status} ${source:Upstream-Version}", name]
     status, _, version = subprocess.run(query, capture_output=True, text=True, check=False).stdout.partition(" ")
-    return version if status == "installed" else ""
+    # Debian marks a release that it has repacked, as in 5.17.2+dfsg.
+    return version.partition("+")[0] if status == "installed" else ""
 
 
 def build_store(lock: Path, feature: str, prefix: Path, target: Path) -> None:

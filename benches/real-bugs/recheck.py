@@ -5,7 +5,6 @@ import argparse
 import shutil
 import subprocess
 import sys
-import tarfile
 import tempfile
 from pathlib import Path
 
@@ -24,8 +23,7 @@ SHOWN = 1
 
 def check_export(finding: Finding, scratch: Path, env: dict[str, str]) -> str | None:
     """Returns what is wrong. The export is unpacked away from the sources, as a reader would do it."""
-    with tarfile.open(finding.dir / "export.tar.xz") as archive:
-        archive.extractall(scratch, filter="tar")
+    subprocess.run(["tar", "-xf", finding.dir / "export.tar.xz", "--no-same-owner", "-C", scratch], check=True)
     for export in sorted(scratch.glob("export*")):
         expected = finding.exit_of.get(export.name, finding.exit)
         accepted = {expected, 0} if finding.rare else {expected}
