@@ -43,21 +43,27 @@ struct Peak {
     group: u32,
     at_ns: u64,
     count: usize,
+    /// When a leader stepped down, if that was soon enough to show that the peak was only a handover.
+    withdrawn_ns: Option<u64>,
 }
 
 impl Leaders {
     /// Notes the status of a replica, and returns whether it leads in a term in which it did not before.
     pub(super) fn note(&mut self, node: NodeId, replica: &GroupView, now_ns: u64) -> bool {
         let GroupView { group, term, leads, .. } = *replica;
-        let old = self.claims.remove(&(group, node)).filter(|old| old.term == term);
+        let old = self.claims.remove(&(group, node));
         if !leads {
+            if old.is_some() {
+                self.withdraw_recent_peak(group, now_ns);
+            }
             return false;
         }
+        let old = old.filter(|old| old.term == term);
         let since_ns = old.as_ref().map_or(now_ns, |old| old.since_ns);
         self.claims.insert((group, node), Claim { term, since_ns, confirmed_ns: now_ns });
         let count = self.claims_since(group, now_ns.saturating_sub(OVERLAP_NS)).count();
         if count > self.most_before(group, u64::MAX) {
-            self.peaks.push(Peak { group, at_ns: now_ns, count });
+            self.peaks.push(Peak { group, at_ns: now_ns, count, withdrawn_ns: None });
         }
         old.is_none()
     }
@@ -87,9 +93,22 @@ impl Leaders {
         alive.map(|((_, node), claim)| (*node, claim))
     }
 
+    /// In a handover, the new leader may answer before the old one has withdrawn its claim.
+    fn withdraw_recent_peak(&mut self, group: u32, now_ns: u64) {
+        let latest = self.peaks.iter_mut().rfind(|peak| peak.group == group && peak.withdrawn_ns.is_none());
+        if let Some(peak) = latest
+            && now_ns.saturating_sub(peak.at_ns) <= OVERLAP_NS
+        {
+            peak.withdrawn_ns = Some(now_ns);
+        }
+    }
+
+    /// A leader that steps down after `until_ns` withdraws nothing, since a fault may have deposed it.
     fn most_before(&self, group: u32, until_ns: u64) -> usize {
-        let peak = self.peaks.iter().rfind(|peak| peak.group == group && peak.at_ns < until_ns);
-        peak.map_or(0, |peak| peak.count)
+        let stands =
+            |peak: &&Peak| peak.at_ns < until_ns && peak.withdrawn_ns.is_none_or(|at_ns| at_ns >= until_ns);
+        let peaks = self.peaks.iter().filter(|peak| peak.group == group).filter(stands);
+        peaks.map(|peak| peak.count).max().unwrap_or(0)
     }
 }
 
@@ -117,7 +136,7 @@ mod tests {
 
     #[test]
     fn only_more_leaders_than_before_the_faults_are_an_excess() {
-        let cases: [(&str, &str, &[u32]); 8] = [
+        let cases: [(&str, &str, &[u32]); 10] = [
             ("a split brain", "Lff Lff -Lf LLf LLf", &[1, 2]),
             ("a probe times out once", "Lff Lff LLf L-f", &[1, 2]),
             ("a handover", "Lff Lff -Lf LLf fLf", &[]),
@@ -125,6 +144,8 @@ mod tests {
             ("all probes time out for a while", "Lff Lff LLf --- --- --- ---", &[1, 2]),
             ("two shards, one elected late", "Lff LLf -LL fLL", &[]),
             ("a split brain in one of two shards", "LLf LLf -LL LLL", &[1, 2, 3]),
+            ("a split brain after an earlier handover", "fLf Lff LLf LLf", &[1, 2]),
+            ("a fault deposes the leader of a new shard", "Lff LLf Lff LLf", &[]),
             ("a late first election", "fff fff Lff", &[]),
         ];
         for (case, polls, expected) in cases {
