@@ -1,6 +1,7 @@
 //! Resizing never leaves a local cluster worse than it was, and clusters that an earlier release has stranded start.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
 use ordeal_client::wire::{GroupId, MemberChange, NodeId};
@@ -59,7 +60,8 @@ impl Store {
         let dir = self.cluster.dir();
         wait_until("the cluster is gone", || {
             kill_all(&dir);
-            processes_of(&dir).is_empty() && self.run("cluster env").code == Some(13)
+            // A dying process loses its command line before it closes its sockets.
+            processes_of(&dir).is_empty() && UnixStream::connect(dir.join("control.sock")).is_err()
         });
     }
 
