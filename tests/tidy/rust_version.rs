@@ -56,7 +56,9 @@ fn collect(dir: &Path, found: &mut Vec<(String, String)>) {
             if !is_generated {
                 collect(&path, found);
             }
-        } else if dir.ends_with(".ci") || EXTENSIONS.iter().any(|it| path.extension() == Some(it.as_ref())) {
+        } else if dir == root().join(".ci")
+            || EXTENSIONS.iter().any(|it| path.extension() == Some(it.as_ref()))
+        {
             let text = String::from_utf8_lossy_owned(fs::read(&path).unwrap());
             for version in mentions(&text) {
                 found.push((path.display().to_string(), version));
