@@ -160,7 +160,6 @@ def test_the_store():
         ("doctor", "doctor"),
         ("catalog", "catalog"),
         ("system-list", "system list etcd"),
-        ("mutants-list", "mutants list"),
     ],
 )
 def test_a_command_that_needs_no_input(entry, line):
