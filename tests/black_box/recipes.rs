@@ -10,7 +10,7 @@ use super::example::Example;
 use super::{CommandOutput, ORDEAL, execute};
 
 const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
-/// What GitHub's free plan includes for private repositories.
+/// The quota of GitHub's free plan for private repositories.
 const FREE_MINUTES: u64 = 2_000;
 const FREE_ARTIFACT_BYTES: u64 = 500_000_000;
 
