@@ -84,6 +84,19 @@ fn an_accepted_anomaly_hides_neither_a_stuck_node_nor_another_anomaly() {
 
 #[test]
 #[ignore = "long"]
+fn an_accepted_anomaly_does_not_hide_an_unreadable_assertion() {
+    let known = "known = [{signature = 'lost write, lost for good', reason = 'by design'}, \
+                 {signature = 'stale read', reason = 'by design'}]";
+    let Some(fixture) = files_system(&format!("refuses = False\n{ALWAYS_LAGS}"), known) else { return };
+    let torn = r#"print('{"antithesis_assert": {', file=open(os.environ["ANTITHESIS_SDK_LOCAL_OUTPUT"], "a"), flush=True)"#;
+    fixture.write("server.py", &format!("import os\n{torn}\n{}", fixture.read("server.py")));
+    let report = fixture.report(&format!("{NIGHT} --system system.toml --fail-fast"));
+    let failing = failing(&report);
+    assert!(matches!(failing[..], [only] if only.contains("unreadable assertions")), "{report:#}");
+}
+
+#[test]
+#[ignore = "long"]
 fn a_crash_in_the_canary_is_tried_on_the_real_configuration() {
     let fixture = Fixture::new("canary = ['--net=proxy', '--schedule=canary', '--read-level=stale']");
     fixture.write("canary", &fixture.read("faults"));

@@ -68,6 +68,13 @@ pub struct Conclusion {
     pub exit: u8,
 }
 
+impl CheckResult {
+    /// Returns why the check was not evaluated, unless the test has only ended before it.
+    pub fn own_reason(&self) -> Option<&str> {
+        (self.status == Status::NotEvaluated && self.detail != NOT_REACHED).then_some(&self.detail)
+    }
+}
+
 impl Checks {
     /// Makes a check due.
     pub fn expect(&mut self, check: Check) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
+use ordeal_output::checks::{Check, CheckResult};
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 use ordeal_results::artifacts::RunDir;
@@ -30,8 +31,9 @@ impl Runner<'_> {
         self.known.accepting(&Failure { problem, profile, run: outcome.result.as_ref() })
     }
 
-    /// Only the gravest anomaly of a history is a problem. If that one is accepted, the others must not go with it.
-    pub(super) fn add_lesser_anomalies(&self, job: &Job, outcome: &mut ChildRun) {
+    /// Only the gravest anomaly of a history is a problem, and it stands for any check that was not evaluated. If it is
+    /// accepted, neither the other anomalies nor assertions that could not be read must go with it.
+    pub(super) fn add_hidden_problems(&self, job: &Job, outcome: &mut ChildRun) {
         let (Some(result), Some(first)) = (&outcome.result, outcome.problems.first()) else { return };
         if self.accepting(job, outcome, first).is_none() {
             return;
@@ -40,6 +42,12 @@ impl Runner<'_> {
             if outcome.problems.iter().all(|other| other.signature != problem.signature) {
                 outcome.problems.push(problem);
             }
+        }
+        // A crash may explain those, but a wrong answer cannot.
+        if outcome.problems.iter().all(|problem| problem.cause == Cause::NotLinearizable) {
+            let assertions = result.summary.checks.iter().find(|it| it.check == Check::Assertions);
+            let reason = assertions.and_then(CheckResult::own_reason);
+            outcome.problems.extend(reason.map(|reason| Problem::of(Cause::Undecided, reason)));
         }
     }
 
@@ -72,7 +80,7 @@ impl Runner<'_> {
     /// Records the failures of replays that a job has made itself, while it shrank a failure or tried it at speed 1.
     pub(super) fn record_inner_replays(&mut self, job: &Job, replays: Vec<ChildRun>) -> anyhow::Result<()> {
         for mut replay in replays {
-            self.add_lesser_anomalies(job, &mut replay);
+            self.add_hidden_problems(job, &mut replay);
             let confirmation = self.doubt_failures(job, &mut replay);
             replay.id = Some(self.next_id());
             self.record_new_failures(job, &replay, confirmation)?;

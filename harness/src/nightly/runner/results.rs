@@ -115,7 +115,7 @@ impl Runner<'_> {
         }
         let is_refused =
             [Cause::Usage, Cause::BadInput].iter().any(|cause| status.code() == Some(cause.code().into()));
-        self.add_lesser_anomalies(job, &mut outcome);
+        self.add_hidden_problems(job, &mut outcome);
         let confirmation = self.doubt_failures(job, &mut outcome);
         if !matches!(job.task.purpose, Purpose::Canary) {
             self.tonight_mut().log_kinds.note(outcome.result.as_ref());
