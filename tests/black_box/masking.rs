@@ -9,7 +9,7 @@ use std::process::Command;
 use test_support::Need;
 
 use super::containers::Project;
-use super::{CommandOutput, execute};
+use super::{CommandOutput, execute, json};
 
 const NIGHT: &str = "canary = []\n[[profile]]\nname = 'calm'\ntime = '1s'\nargs = ['--faults=none', '--set', 'api_key=Pr1-planted-profile']\n";
 
@@ -195,7 +195,15 @@ fn the_image_of_a_crash_test_lacks_its_secrets_and_is_rechecked_with_them() {
         --run "PGPASSWORD=Cm3-planted-command env >&2; cp data old; rm data; cp old data" \
         --check 'cat data >&2; [ "$(cksum <data)" = "$(cat sum)" ]'"#;
     run(&project, "owner", test).exits(10);
-    run(&project, "owner", "ordeal crash-test --recheck ordeal-runs/crash-tests/latest/failure-1").exits(10);
+    let recheck = "ordeal crash-test --recheck ordeal-runs/crash-tests/latest/failure-1";
+    run(&project, "owner", recheck).exits(10);
+    // The files with secrets are withheld, and whoever knows those gets them back.
+    project.shell("test ! -e ordeal-runs/crash-tests/latest/failure-1/no-crash/disk/work/data");
+    project.shell(
+        "grep -qa Am3-planted-ambient owner/.local/state/ordeal/withheld/*/failure-1/no-crash/disk/work/data",
+    );
+    let known = "API_TOKEN=Am3-planted-ambient PGPASSWORD=Cm3-planted-command server_key=Ke3-planted-key";
+    run(&project, "colleague", &format!("{known} {recheck}")).exits(10);
     let export = run(&project, "owner", "ordeal export ordeal-runs/crash-tests/latest -o bug").exits(0);
     export.stderr_has("files/server.key was left out").stderr_has("API_TOKEN").stderr_has("PGPASSWORD");
     assert_no_secret_in(&project, "ordeal-runs bug");
@@ -218,17 +226,21 @@ fn a_credential_that_only_a_log_names_leaves_the_binary_files_of_an_export() {
 }
 
 #[test]
-fn a_killed_test_is_not_exported_with_its_secrets() {
+fn a_killed_test_stays_private_and_is_exported_without_its_secrets() {
     let Some(project) = Project::without_images(&[Need::KernelNetwork, Need::SimulatedDisks]) else { return };
     // Checks hang once there is a finding, which keeps the test from its end.
-    let test = r#"ordeal crash-test --seed 1 --store s --time 10h --recovery-timeout 10h --setup 'echo 0 >f' \
+    let test = r#"API_TOKEN=Ki5-planted-killed ordeal crash-test --seed 1 --store s --time 10h --recovery-timeout 10h \
+        --setup 'echo 0 >f; echo $API_TOKEN >token' \
         --run 'for n in $(seq 50); do rm f; echo $n >f; mkdir $n; done' \
         --check 'test -e "$ORDEAL_HERE"/s/crash-tests/latest/failure-1/state.json && sleep 600; test -s f' &
-        until test -e s/crash-tests/latest/failure-1/state.json; do kill -0 $! || exit 1; sleep 0.05; done
+        until test -s s/crash-tests/latest/failure-1/state.json; do kill -0 $! || exit 1; sleep 0.05; done
         kill -9 $!"#;
     run(&project, "owner", test).exits(0);
-    let export = run(&project, "owner", "ordeal export s/crash-tests/latest/failure-1 -o bug");
-    export.exits(3).reports_error("may hold secrets");
+    project.shell("test $(stat -Lc %a s/crash-tests/latest) = 700");
+    // The check would otherwise hang on the export too.
+    project.shell("mv s/crash-tests/latest s/crash-tests/killed");
+    run(&project, "owner", "ordeal export s/crash-tests/killed/failure-1 -o bug").exits(0);
+    assert_no_secret_in(&project, "bug");
 }
 
 #[test]
@@ -245,6 +257,21 @@ fn a_password_that_is_an_everyday_word_damages_no_result() {
 }
 
 #[test]
+fn the_commands_that_describe_a_system_or_refuse_it_print_no_secret() {
+    let Some(project) = leaky_system() else { return };
+    // `run` checks what they print.
+    run(&project, "owner", "ordeal system list system.toml")
+        .exits(0)
+        .stdout_has("token=ORDEAL_SECRET_token_");
+    run(&project, "owner", "ordeal system list system.toml --json").exits(0);
+    run(&project, "owner", "ordeal run --system system.toml --set vendor=declaredplanted --dry-run").exits(0);
+    run(&project, "owner", "ordeal nightly --system system.toml --config night.toml --dry-run").exits(0);
+    run(&project, "owner", "ordeal run --system system.toml --set pasword=Ty9-planted-typo").exits(2);
+    project.write("night.toml", &NIGHT.replace("api_key=Pr1-planted-profile", "vendor=profileplanted"));
+    run(&project, "owner", "ordeal nightly --system system.toml --config night.toml --dry-run").exits(0);
+}
+
+#[test]
 fn a_stored_run_with_the_secret_in_it_is_exported_without() {
     let Some(project) = leaky_system() else { return };
     let line = "ordeal run --system system.toml --set \"password=$(cat .typed)\" --set api_key=Pr1-planted-profile --faults none --time 1s";
@@ -254,6 +281,27 @@ fn a_stored_run_with_the_secret_in_it_is_exported_without() {
     project.shell("grep -q Pr1-planted ordeal-runs/latest/nodes/n1/log");
     run(&project, "owner", "ordeal export latest -o bug").exits(0);
     assert_no_secret_in(&project, "bug");
+}
+
+/// Commit 96000fc has masked the files of one image in place. The other has copies, and version 1 of `withheld.json`.
+#[test]
+fn stored_images_without_their_secrets_are_rechecked() {
+    let Some(project) = Project::without_images(&[Need::KernelNetwork, Need::SimulatedDisks]) else { return };
+    project.shell(concat!(
+        "tar -xJf ",
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/releases/withheld-1/tests.tar.xz"
+    ));
+    for test in ["in-place", "withheld"] {
+        let recheck = format!("ordeal crash-test --recheck {test}/failure-1");
+        run(&project, "reader", &recheck).exits(3).reports_error("API_TOKEN");
+        run(&project, "reader", &format!("API_TOKEN=Fx9-planted-image {recheck}")).exits(10);
+    }
+    let shown = json(&run(&project, "reader", "ordeal show withheld --json").exits(0).stdout);
+    assert!(
+        shown["withheld"]["files"].as_array().unwrap().contains(&"failure-1/no-crash/disk/work/data".into()),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -269,4 +317,91 @@ fn stored_placeholders_and_their_values_stay_readable() {
         include_str!("../releases/secrets-1/256755586931"),
     );
     run(&project, "owner", line).exits(0);
+}
+
+/// A system without a client, whose one command fails.
+fn failing_system(keys: &str) -> Option<Project> {
+    let project = Project::without_images(&[Need::KernelNetwork])?;
+    project
+        .write("system.toml", &format!("name = 'plain'\nmax_nodes = 1\ncommands.dir = 'commands'\n{keys}"));
+    project.shell("mkdir -p commands/main; printf '#!/bin/sh\nexit 1\n' | install /dev/stdin commands/main/singleton_driver_a");
+    Some(project)
+}
+
+#[test]
+fn a_private_file_counts_only_if_the_system_uses_it() {
+    let process =
+        "process = [{ command = ['sh', '-c', 'cat {{ here }}/used; echo unused-word7; exec sleep 600'] }]";
+    let Some(project) = failing_system(process) else { return };
+    project.shell("echo Us6-planted-used >used; echo unused-word7 >nohup.out; chmod 600 used nohup.out");
+    run(&project, "owner", "ordeal run --system system.toml --faults none --time 1s").exits(10);
+    assert_no_secret_in(&project, "ordeal-runs");
+    assert!(project.read("ordeal-runs/latest/nodes/n1/log").contains("unused-word7"));
+}
+
+#[test]
+fn a_value_that_a_node_prints_before_it_is_captured_leaves_its_log() {
+    let keys = r#"
+ready.log = "made up"
+process = [{ command = ["sh", "-c", "echo made up early${$:+plan}ted | tee key; exec sleep 600"] }]
+setup = [{ command = ["cat", "{{ dir }}/key"], expect = 'made up (?<key>\w+)' }]
+"#;
+    let Some(project) = failing_system(keys) else { return };
+    run(&project, "owner", "ordeal run --system system.toml --faults none --time 1s --memory memory.json")
+        .exits(10);
+    assert_no_secret_in(&project, "ordeal-runs memory.json");
+    run(&project, "owner", "ordeal show latest -v").exits(0).stdout_has("1 file with secrets, moved to");
+
+    // A home that cannot be written costs no evidence.
+    let line = "mkdir tmp; TMPDIR=$PWD/tmp XDG_STATE_HOME=/proc/none ordeal run --system system.toml --faults none --time 1s";
+    run(&project, "owner", line).exits(10);
+    assert_no_secret_in(&project, "ordeal-runs");
+    project.shell("grep -q earlyplanted tmp/*/nodes/n1/data/key; test $(stat -c %a tmp/*) = 700");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_night_withholds_the_data_of_a_run_that_it_has_killed() {
+    let keys = r#"
+process = [{ command = ["sleep", "600"] }]
+init = [{ command = ["sh", "-c", "echo Hu7-${$:+plan}ted | tee key"], expect = '(?<key>\S+)' }]
+setup = [{ command = ["sleep", "600"] }]
+start_timeout = "10m"
+"#;
+    let Some(project) = failing_system(keys) else { return };
+    project.write(
+        "night.toml",
+        "canary = []\ntimeout = '10s'\n[[profile]]\nname = 'calm'\ntime = '1s'\nargs = ['--faults=none']\n",
+    );
+    let night = "ordeal nightly --system system.toml --config night.toml --budget 1h --jobs 1 --fail-fast";
+    run(&project, "owner", night).stderr_has("hung");
+    assert_no_secret_in(&project, "ordeal-nightly");
+    project.shell("test $(stat -c %a ordeal-nightly/failures/*-1) = 755");
+    project.shell("grep -q Hu7-planted owner/.local/state/ordeal/withheld/*/nodes/n1/data/key");
+    project.shell("test -f owner/.local/state/ordeal/withheld/*.result/withheld.json");
+}
+
+/// The checker and the model fail unless they get the real password.
+#[test]
+#[ignore = "long"]
+fn the_programs_that_check_a_history_see_the_values_that_its_clients_saw() {
+    let Some(project) = Project::without_images(&[Need::KernelNetwork, Need::Program("python3")]) else {
+        return;
+    };
+    project.write("programs.py", include_str!("../cases/login_programs.py"));
+    for kind in ["checker", "model"] {
+        let command = |role: &str| format!("['python3', '-u', '{{{{ here }}}}/programs.py', '{role}']");
+        let system = format!(
+            "name = 'login'\nworkloads = ['login']\nmax_nodes = 1\nfails_over = false\nports.client = 1\nready.command = ['true']\nprocess = [{{ command = ['sleep', '600'] }}]\n\
+             client.command = {}\n[workload.login]\ngenerator = {}\n{kind} = {}\n",
+            command("client"),
+            command("generator"),
+            command(kind)
+        );
+        project.write("system.toml", &system);
+        let line = "PASSWORD='Lg8-planted\"' PIN=73916482054 ordeal run --system system.toml --workload login --faults none --time 1s";
+        run(&project, "owner", line).exits(0);
+        assert_no_secret_in(&project, "ordeal-runs");
+        project.shell("! grep -r 73916482054 ordeal-runs");
+    }
 }

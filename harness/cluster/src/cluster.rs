@@ -239,7 +239,7 @@ impl Cluster {
             .and_then(|()| NodeLog::open(&dir.join("log"), Arc::clone(&self.env.clock)));
         let log = Mutex::new(log.with_context(|| format!("create {}", dir.display()))?);
         // A full disk also fails the history, which reports it.
-        Ok((move |line: &str| _ = log.locked().add(format!("{line}\n").as_bytes()), dir.join("data")))
+        Ok((move |line: &str| _ = log.locked().add_own(line), dir.join("data")))
     }
 
     /// Prepares a node that will join the others, but does not start it. The network must have an address for it.

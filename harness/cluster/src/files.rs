@@ -12,6 +12,7 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_lab::corruption::{Corruption, Target};
 use ordeal_lab::{corruption, directory};
+use ordeal_output::secrets;
 
 use crate::environment::Environment;
 use crate::process::{ExitAllowance, Process};
@@ -125,7 +126,7 @@ impl NodeFiles {
         {
             self.env.hub.struck(&format!("damage {class}"), kind.to_string());
         }
-        let done = done.map(|done| done.description);
+        let done = done.map(|done| secrets::mask(&done.description).into_owned());
         if self.env.capabilities.detects_corruption {
             return Ok((applied, format!("{killed}; {}", done?)));
         }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ordeal_base::text::printable;
-use ordeal_output::secrets;
+use ordeal_output::secrets::{Foreign, Stream};
 use ordeal_system::rotating_file::RotatingFile;
 use ordeal_system::stack_trace;
 
@@ -23,6 +23,8 @@ pub const TIMES_HEADER: &str = "ordeal-log-times 1";
 const RESOLUTION_NS: u64 = 500_000;
 /// The lines kept for a crash report.
 const LAST_LINES: usize = 40;
+/// The readers of a node pass on a line in parts once it has this length.
+pub(super) const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// A node's log.
 pub(super) struct NodeLog {
@@ -36,7 +38,9 @@ pub(super) struct NodeLog {
     rotated: u64,
     /// The offset of the node's last start.
     start: u64,
-    last: VecDeque<String>,
+    /// They are masked when they are read, by which time set-up may have captured a value in them.
+    last: VecDeque<Foreign>,
+    stream: Stream,
 }
 
 impl NodeLog {
@@ -48,7 +52,16 @@ impl NodeLog {
             times.clear()?;
             times.append(format!("{TIMES_HEADER} 0\n").as_bytes())?;
         }
-        Ok(NodeLog { clock, log, times, stamp_ns: None, rotated: 0, start, last: VecDeque::new() })
+        Ok(NodeLog {
+            clock,
+            log,
+            times,
+            stamp_ns: None,
+            rotated: 0,
+            start,
+            last: VecDeque::new(),
+            stream: Stream::default(),
+        })
     }
 
     /// Marks a start of the node and clears the tail.
@@ -68,27 +81,39 @@ impl NodeLog {
 
     /// Writes a marker line.
     pub(super) fn note(&mut self, line: &str) -> io::Result<()> {
+        self.write_output(&[], true)?;
         self.write(format!("--- {line} ---\n").as_bytes())
+    }
+
+    /// Appends Ordeal's own lines, in which any foreign text is masked already.
+    pub(super) fn add_own(&mut self, line: &str) -> io::Result<()> {
+        self.write(format!("{line}\n").as_bytes())
     }
 
     /// Appends lines of output, including their line endings.
     pub(super) fn add(&mut self, lines: &[u8]) -> io::Result<()> {
-        let lines = &*secrets::mask_bytes(lines);
         let text = String::from_utf8_lossy(lines);
         let last = Vec::from_iter(text.lines().rev().take(LAST_LINES));
-        self.last.extend(last.into_iter().rev().map(|line| printable(line.trim_end())));
+        self.last.extend(last.into_iter().rev().map(|line| Foreign::new(line.trim_end())));
         self.last.drain(..self.last.len().saturating_sub(LAST_LINES));
-        self.write(lines)
+        self.write_output(lines, lines.len() < LINE_BYTES_MAX)
     }
 
     /// Returns the last lines since the node started.
     pub(super) fn tail(&self) -> Vec<String> {
-        self.last.iter().cloned().collect()
+        self.last.iter().map(|line| printable(&line.masked())).collect()
     }
 
     /// Sums up the stack trace with which the output since the last start ends, if there is one.
     pub(super) fn trace(&self) -> Option<String> {
         stack_trace::summary(&self.since_start())
+    }
+
+    fn write_output(&mut self, piece: &[u8], is_last: bool) -> io::Result<()> {
+        let mut stream = std::mem::take(&mut self.stream);
+        let written = stream.write(piece, is_last, |masked| self.write(masked));
+        self.stream = stream;
+        written
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

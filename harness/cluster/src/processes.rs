@@ -13,6 +13,7 @@ use nix::sys::signal::Signal;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_lab::disk::{Loss, LossReport};
+use ordeal_output::secrets;
 
 use crate::disks::NodeDisks;
 use crate::environment::Environment;
@@ -271,6 +272,7 @@ impl Processes {
             if !changes.is_empty() {
                 let omitted = changes.len().saturating_sub(UNSYNCED_CHANGES_MAX);
                 changes.truncate(UNSYNCED_CHANGES_MAX);
+                let changes = changes.iter().map(|change| secrets::mask(change).into_owned()).collect();
                 unsynced.push(Unsynced { node, changes, omitted });
             }
         }

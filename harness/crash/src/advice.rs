@@ -4,6 +4,7 @@ use ordeal_history::display::shortened;
 use ordeal_lab::disk::call::CallKind;
 use ordeal_lab::disk::image::Namer;
 use ordeal_lab::disk::{Piece, Torn};
+use ordeal_output::secrets;
 
 use super::record::Recording;
 
@@ -59,7 +60,10 @@ impl Wording<'_> {
                 let printed = String::from_utf8_lossy(self.recording.history.printed(time_ns));
                 format!(
                     "`{}` was printed",
-                    shortened(printed.lines().next_back().unwrap_or_default(), LINE_CHARS_MAX)
+                    shortened(
+                        &secrets::mask(printed.lines().next_back().unwrap_or_default()),
+                        LINE_CHARS_MAX
+                    )
                 )
             }
         };
@@ -131,8 +135,9 @@ impl Wording<'_> {
 /// Returns a path of the disk as the program would write it.
 pub(super) fn user_path(path: &str, is_server: bool) -> String {
     let mut dirs = COMMAND_DIRS.iter().filter(|_| !is_server);
+    let path = secrets::mask(path);
     match dirs.find_map(|(dir, name)| Some(format!("{name}{}", path.strip_prefix(dir)?))) {
         Some(name) if name.is_empty() => "./".to_owned(),
-        name => name.unwrap_or_else(|| path.to_owned()),
+        name => name.unwrap_or_else(|| path.into_owned()),
     }
 }

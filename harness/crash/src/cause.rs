@@ -10,6 +10,7 @@ use ordeal_lab::disk::call::CallKind;
 use ordeal_lab::disk::image::Image;
 use ordeal_lab::disk::{Piece, Time, Torn};
 use ordeal_output::problem::ProblemKind;
+use ordeal_output::secrets;
 use serde::{Deserialize, Serialize};
 
 use super::advice::{Deadline, Wording};
@@ -214,7 +215,7 @@ impl<'a> Investigation<'a> {
         for _ in 0..ROUNDS_MAX {
             let count = cause.syncs.len();
             for (ino, sync) in Vec::from_iter(pieces.iter().filter_map(|piece| disk.sync_for(*piece))) {
-                let path = disk.namer().path(ino).to_owned();
+                let path = secrets::mask(disk.namer().path(ino)).into_owned();
                 cause.syncs.extend((!cause.syncs.contains(&path)).then_some(path));
                 disk = disk.apply([(sync, Some(Time::now()))]);
             }

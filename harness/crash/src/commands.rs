@@ -97,17 +97,16 @@ impl Commands {
 
     pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
         let masked = self.clone().changed(secrets::mask_setting);
-        Ok(secrets::write(dir.join(COMMANDS), serde_json::to_string_pretty(&masked)? + "\n")?)
+        Ok(fs::write(dir.join(COMMANDS), serde_json::to_string_pretty(&masked)? + "\n")?)
     }
 
     pub fn texts(&self) -> impl Iterator<Item = &String> {
         self.setup.iter().chain([&self.run, &self.check])
     }
 
-    /// Marks the secrets in the commands and in the files that they can name.
+    /// Marks the secrets in the commands and in the files that they name.
     pub fn mark_secrets(&self) {
         secrets::mark(|marks| {
-            marks.home(&self.here);
             for text in self.texts() {
                 marks.command(text, &self.here);
             }

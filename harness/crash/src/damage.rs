@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ordeal_base::mask;
 use ordeal_lab::disk::Torn;
 use ordeal_lab::disk::image::{File, Image};
+use ordeal_output::secrets;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
@@ -15,7 +16,7 @@ pub(super) fn file_classes(image: &Image, suffixes: &str) -> BTreeMap<String, Ve
         |path: &str| suffixes.is_empty() || suffixes.split(' ').any(|suffix| path.ends_with(suffix));
     let mut classes: BTreeMap<String, Vec<File>> = BTreeMap::new();
     for file in image.files().into_iter().filter(|file| !file.blocks.is_empty() && is_data(&file.path)) {
-        classes.entry(mask::path(&file.path)).or_default().push(file);
+        classes.entry(mask::path(&secrets::mask(&file.path))).or_default().push(file);
     }
     classes.values_mut().for_each(|files| files.sort_by_key(|file| file.ino));
     classes

@@ -7,6 +7,7 @@ use ordeal_base::text::one_line;
 use ordeal_history::display::shell_word;
 use ordeal_lab::disk::{DiskModel, Torn};
 use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_output::secrets;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::cause::{CauseKey, RootCause};
@@ -121,7 +122,8 @@ impl Finding {
             acknowledged_writes: writes,
             needs,
             minimized: false,
-            state: state.to_owned(),
+            // It names the program's files.
+            state: secrets::mask(state).into_owned(),
             cause: None,
             merged: BTreeSet::new(),
             is_second_crash: false,

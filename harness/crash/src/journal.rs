@@ -17,6 +17,7 @@ use ordeal_base::units::nanos;
 use ordeal_lab::disk::call::{CallKind, Change, EVERYTHING, FileCall, FilePath};
 use ordeal_lab::disk::image::Image;
 use ordeal_lab::disk::{Failure, Time, Torn};
+use ordeal_output::secrets;
 
 use super::names::Names;
 
@@ -362,9 +363,11 @@ impl Drop for Journal {
 
 impl Event {
     pub(super) fn class(&self) -> String {
+        let class_of =
+            |path: &FilePath| secrets::path_class(&path.raw).unwrap_or_else(|| path.masked.clone());
         match self {
-            Event::Call(call, _) => format!("{} {}", call.kind, call.path.masked),
-            Event::Failed(call, _) => format!("failed {} {}", call.kind, call.path.masked),
+            Event::Call(call, _) => format!("{} {}", call.kind, class_of(&call.path)),
+            Event::Failed(call, _) => format!("failed {} {}", call.kind, class_of(&call.path)),
             Event::Mark(description) => (*description).to_owned(),
         }
     }
@@ -388,18 +391,20 @@ impl std::fmt::Display for Event {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Event::Call(FileCall { kind, path, from: Some(from) }, _) => {
-                write!(f, "{kind} {} to {}", from.raw, path.raw)
+                write!(f, "{kind} {} to {}", secrets::mask(&from.raw), secrets::mask(&path.raw))
             }
             Event::Call(call, Some((offset, length))) => {
-                write!(f, "{} {}, {length} bytes at {offset}", call.kind, call.path.raw)
+                write!(f, "{} {}, {length} bytes at {offset}", call.kind, secrets::mask(&call.path.raw))
             }
-            Event::Call(call, None) => write!(f, "{} {}", call.kind, call.path.raw),
-            Event::Failed(call, Failure::Io) => write!(f, "{} {} fails", call.kind, call.path.raw),
+            Event::Call(call, None) => write!(f, "{} {}", call.kind, secrets::mask(&call.path.raw)),
+            Event::Failed(call, Failure::Io) => {
+                write!(f, "{} {} fails", call.kind, secrets::mask(&call.path.raw))
+            }
             Event::Failed(call, Failure::Full) => {
-                write!(f, "the disk is full at {} {}", call.kind, call.path.raw)
+                write!(f, "the disk is full at {} {}", call.kind, secrets::mask(&call.path.raw))
             }
             Event::Failed(call, Failure::NearlyFull) => {
-                write!(f, "the disk is full halfway through {} {}", call.kind, call.path.raw)
+                write!(f, "the disk is full halfway through {} {}", call.kind, secrets::mask(&call.path.raw))
             }
             Event::Mark(description) => f.write_str(description),
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use ordeal_lab::disk::image::Image;
 use ordeal_output::interrupt::Interrupt;
-use ordeal_output::secrets;
+use ordeal_results::artifacts::withheld;
 use ordeal_workload::recovery::{SavedOp, Script};
 use ordeal_workload::registry;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,9 @@ use super::cause::RootCause;
 use super::findings::{Finding, Needs};
 use super::record::{JOURNAL, Recording};
 use super::recover::Recovery;
-use super::{Config, INTERRUPTED, Program, SCRATCH, SETTINGS, Summary, check_without_crash, limit, lock};
+use super::{
+    Config, INTERRUPTED, Program, SCRATCH, SETTINGS, Summary, check_without_crash, limit, lock, masked_image,
+};
 use crate::restart::history::{HISTORY, History};
 use crate::restart::{Recovered, Restart};
 
@@ -85,12 +87,11 @@ impl Finding {
             image.write(&dir.join(DISK))?;
             fs::write(dir.join("calls.txt"), calls)?;
             fs::write(dir.join(RECORDING_LOG), log)?;
-            fs::write(dir.join(STATE), serde_json::to_vec(&state)?)?;
             match &config.program {
                 Program::Server(server) => {
                     fs::copy(&recovery.history, dir.join(HISTORY))?;
                     fs::write(dir.join(SERVER_LOG), &recovery.log)?;
-                    secrets::write(dir.join(SETTINGS), &server.settings_text)?;
+                    fs::write(dir.join(SETTINGS), &server.settings_text)?;
                 }
                 Program::Commands(_) => {
                     fs::copy(&recovery.history, dir.join(PRINTED))?;
@@ -101,10 +102,10 @@ impl Finding {
                     fs::write(control.join(PRINTED), recording.history.printed(time_ns))?;
                 }
             }
-            for name in IMAGE_PARTS {
-                secrets::mask_image(&dir.join(name))?;
-            }
-            config.program.save(dir)
+            masked_image::add_copies(dir)?;
+            config.program.save(dir)?;
+            // It comes last, because it shows that the finding is complete.
+            anyhow::Ok(fs::write(dir.join(STATE), serde_json::to_vec(&state)?)?)
         };
         write().with_context(|| format!("keep the image in {}", dir.display()))?;
         self.set_image(dir.to_owned());
@@ -118,13 +119,13 @@ impl KeptImage {
         let dir = dir.canonicalize()?;
         let read_state = |path: &Path| anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
         let state = read_state(&dir.join(STATE)).with_context(|| dir.join(STATE).display().to_string())?;
+        let restored = masked_image::restored(&dir)?;
+        let whole = restored.as_ref().map_or(&*dir, |copy| copy.path());
         let read_image = |dir: &Path| {
             let disk = dir.join(DISK);
-            secrets::with_restored_image(&disk, |disk| Ok(Image::read(disk, config.program.disk_model())?))
-                .with_context(|| disk.display().to_string())
+            Image::read(&disk, config.program.disk_model()).with_context(|| disk.display().to_string())
         };
-        let read_printed =
-            |dir: &Path| secrets::with_restored_image(&dir.join(PRINTED), History::read_output);
+        let read_printed = |dir: &Path| History::read_output(&dir.join(PRINTED));
         let (history, control) = match &config.program {
             Program::Server(server) => {
                 let name = server.settings.workload.to_string();
@@ -132,12 +133,12 @@ impl KeptImage {
                 (History::read(&dir.join(HISTORY), entry.is_key_value())?, None)
             }
             Program::Commands(_) => {
-                let control = dir.join(CONTROL);
+                let control = whole.join(CONTROL);
                 let control = (read_image(&control)?, read_printed(&control)?);
-                (read_printed(&dir)?, Some(control))
+                (read_printed(whole)?, Some(control))
             }
         };
-        Ok(KeptImage { image: read_image(&dir)?, dir, state, history, control })
+        Ok(KeptImage { image: read_image(whole)?, dir, state, history, control })
     }
 
     /// Checks a copy of the image. The process must be inside the sandbox.
@@ -146,8 +147,8 @@ impl KeptImage {
         let interrupt = Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?;
         // The image may contain the path at which it was mounted, so it gets that again if it has not moved.
         let temporary = tempfile::tempdir().context("create a temporary directory")?;
-        let locked =
-            dir.parent().filter(|test| test.join(JOURNAL).is_file()).and_then(|it| Some((it, lock(it)?)));
+        let is_test = |test: &&Path| test.join(JOURNAL).is_file() || test.join(withheld::FILE).is_file();
+        let locked = dir.parent().filter(is_test).and_then(|it| Some((it, lock(it)?)));
         let scratch = locked.as_ref().map_or(temporary.path(), |(test, _)| test).join(SCRATCH);
         let runner = super::prepare(config, &scratch, &interrupt)?;
         let script = Script { reads: state.reads.into_iter().map(Into::into).collect(), writes: Vec::new() };
@@ -187,7 +188,7 @@ impl KeptImage {
                 summary.findings.push(Finding { minimized: state.minimized, cause: state.cause, ..finding });
             }
         }
-        summary.outside = config.outside.paths();
+        summary.outside = super::masked(&config.outside.paths());
         summary.conclude(interrupt.is_requested());
         Ok(summary)
     }

@@ -31,6 +31,7 @@ mod kept;
 mod lanes;
 mod limit;
 mod losses;
+pub mod masked_image;
 mod milder;
 mod names;
 mod node;
@@ -69,7 +70,7 @@ use ordeal_output::interrupt::Interrupt;
 use ordeal_output::progress::Screen;
 use ordeal_output::secrets;
 use ordeal_plan::{Options, Settings};
-use ordeal_results::artifacts::Store;
+use ordeal_results::artifacts::{Store, withheld};
 use ordeal_system::System;
 
 pub use self::commands::{COMMANDS, Commands};
@@ -202,15 +203,21 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     screen.clear();
     let note_limit = |limit: Limit| summary.note_undecided(limit::KIND, limit.reason, limit::HINT);
     let tested = tested.or_else(|error| error.downcast().map(note_limit));
-    let mask_secrets = || {
-        if let Err(error) = secrets::mask_tree(&dir) {
+    let share = || {
+        let test = StoredTest::at(&dir);
+        let mut files = test.foreign_files();
+        files.retain(|file| withheld::has_secret(&dir, file));
+        let shared =
+            withheld::withhold(&dir, &files).and_then(|moved| Ok(withheld::share(&dir).map(|()| moved)?));
+        shared.unwrap_or_else(|error| {
             screen.say(&format!("error: {}", ordeal_output::exit::explain(&error)));
-        }
+            None
+        })
     };
     match tested {
         // Error messages refer to the logs in the scratch directory.
         Err(error) if summary.findings.is_empty() && !interrupt.is_requested() => {
-            mask_secrets();
+            share();
             return Err(name_outside(error, &config.outside));
         }
         Err(error) if !interrupt.is_requested() => {
@@ -221,9 +228,9 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     if summary.findings.is_empty() {
         let _ = fs::remove_file(dir.join(JOURNAL));
     }
-    mask_secrets();
+    summary.withheld = share();
     summary.classes.tried = summary.classes.seen - summary.classes.untried.len();
-    summary.outside = config.outside.paths();
+    summary.outside = masked(&config.outside.paths());
     summary.conclude(interrupt.is_requested());
     // A full disk must not hide a finding.
     if let Err(error) = stored::save(&mut summary) {
@@ -242,7 +249,7 @@ pub fn confined<T: Send>(
 
 /// Adds the paths outside the test to an error, since a program may have failed for want of them.
 fn name_outside(error: anyhow::Error, outside: &Outside) -> anyhow::Error {
-    let paths = outside.paths();
+    let paths = masked(&outside.paths());
     if paths.is_empty() {
         return error;
     }
@@ -251,6 +258,10 @@ fn name_outside(error: anyhow::Error, outside: &Outside) -> anyhow::Error {
         ordeal_output::exit::explain(&error),
         summary::listed_up_to(paths.iter(), summary::OUTSIDE_SHOWN)
     )
+}
+
+fn masked(paths: &[String]) -> Vec<String> {
+    paths.iter().map(|path| secrets::mask(path).into_owned()).collect()
 }
 
 /// Reserves the scratch directory of the test in `dir`, unless it is in use.
@@ -304,8 +315,10 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
         return Ok(());
     }
     if let Some(path) = stray_with_data(&runner, &recording, config, began + first_start)? {
-        let reason =
-            format!("a restart reads {}, which no crash can reach", printable(&path.to_string_lossy()));
+        let reason = format!(
+            "a restart reads {}, which no crash can reach",
+            printable(&secrets::mask(&path.to_string_lossy()))
+        );
         summary.note_undecided("outside-data", reason, SERVER_FILES_HINT);
         return Ok(());
     }
@@ -350,7 +363,7 @@ fn describe_recording(config: &Config, recording: &Recording, summary: &mut Summ
     summary.timeline =
         Excerpt { recording, is_server, point, time_ns: u64::MAX, lost: BTreeSet::new(), focus: vec![1] }
             .timeline();
-    let outside = config.outside.lasting_paths();
+    let outside = masked(&config.outside.lasting_paths());
     if !outside.is_empty() {
         let files = summary::listed(outside.iter());
         let reason = format!("writes outside the simulated disk were not kept, and so not tested: {files}");

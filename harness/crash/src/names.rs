@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ordeal_base::mask;
+use ordeal_output::secrets;
 
 /// The fewest names of a family. Words need more, because `refs`, `logs` and `info` look alike too.
 const MEMBERS_MIN: usize = 4;
@@ -41,6 +42,9 @@ impl Names {
     }
 
     pub(super) fn mask(&self, path: &str) -> String {
+        if let Some(class) = secrets::path_class(path) {
+            return class;
+        }
         path.split_inclusive('/').fold(String::new(), |dir, part| {
             let name = part.trim_end_matches('/');
             format!("{dir}{}{}", self.mask_name(&dir, name), &part[name.len()..])

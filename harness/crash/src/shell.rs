@@ -15,6 +15,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ordeal_lab::disk::Disk;
 use ordeal_lab::sandbox::command::Launch;
+use ordeal_output::secrets::{self, SECRET_BYTES_MAX};
 
 use super::terminal;
 
@@ -83,7 +84,7 @@ impl Shell<'_> {
             let _ = poll(&mut [PollFd::new(output.as_fd(), PollFlags::POLLIN)], POLL_MS);
             let status = processes.0.try_wait()?;
             let is_closed = read_available(&mut output, &mut log);
-            log.drain(..log.len().saturating_sub(LOG_BYTES_MAX));
+            log.drain(..log.len().saturating_sub(LOG_BYTES_MAX + SECRET_BYTES_MAX));
             if status.is_some() || should_stop() {
                 break status;
             }
@@ -91,7 +92,11 @@ impl Shell<'_> {
                 std::thread::sleep(EXIT_POLL);
             }
         };
-        Ok(Exit { status, log: String::from_utf8_lossy_owned(log) })
+        let log = secrets::mask_bytes(&log);
+        Ok(Exit {
+            status,
+            log: String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_BYTES_MAX)..]).into_owned(),
+        })
     }
 
     fn spawn(self, log: PipeWriter) -> io::Result<Processes> {

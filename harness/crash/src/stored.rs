@@ -4,14 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use ordeal_output::secrets;
-use ordeal_results::artifacts::Store;
+use ordeal_results::artifacts::{Store, withheld};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::record::JOURNAL;
 use super::summary::{RESULT, Summary};
 use super::timeline::Step;
-use super::{lock, page};
+use super::{IMAGE_PARTS, SCRATCH, lock, page};
 
 /// The directory of a store that has its crash tests.
 pub const CRASH_TESTS: &str = "crash-tests";
@@ -71,6 +71,11 @@ impl StoredTest {
     }
 
     #[must_use]
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    #[must_use]
     pub fn name(&self) -> String {
         self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
@@ -83,6 +88,20 @@ impl StoredTest {
     #[must_use]
     pub fn has_result(&self) -> bool {
         self.dir.join(RESULT).is_file()
+    }
+
+    /// Lists the files that Ordeal has not masked, by their relative paths.
+    #[must_use]
+    pub fn foreign_files(&self) -> Vec<PathBuf> {
+        let mut files = withheld::files_below(&self.dir);
+        files.retain(|file| {
+            let is_in_image =
+                file.iter().nth(1).is_some_and(|part| IMAGE_PARTS.iter().any(|own| part == *own));
+            let is_log =
+                file.iter().count() <= 3 && file.extension().or(file.file_name()) == Some("log".as_ref());
+            is_in_image || file == Path::new(JOURNAL) || (file.starts_with(SCRATCH) && !is_log)
+        });
+        files
     }
 
     /// Returns why it has no result, if it has none.
@@ -112,7 +131,7 @@ impl StoredTest {
     pub fn report(&self, again: bool) -> anyhow::Result<PathBuf> {
         let path = self.dir.join(REPORT);
         if again || !path.exists() {
-            secrets::write(&path, self.page()?).with_context(|| path.display().to_string())?;
+            fs::write(&path, self.page()?).with_context(|| path.display().to_string())?;
         }
         Ok(path)
     }
@@ -144,7 +163,7 @@ pub(super) fn save(summary: &mut Summary) -> anyhow::Result<()> {
         (REPORT, page::html(summary, &timelines)),
     ] {
         let path = summary.dir.join(name);
-        secrets::write(&path, text).with_context(|| path.display().to_string())?;
+        fs::write(&path, text).with_context(|| path.display().to_string())?;
     }
     Ok(())
 }

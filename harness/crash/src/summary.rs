@@ -10,7 +10,9 @@ use ordeal_history::display::{counted, shortened};
 use ordeal_lab::disk::DiskModel;
 use ordeal_output::checks::{Check, CheckResult, Checks, Status};
 use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_output::secrets;
 use ordeal_results::artifacts::Weakness;
+use ordeal_results::artifacts::withheld::Withheld;
 use serde::{Deserialize, Serialize};
 
 use super::findings::Finding;
@@ -55,6 +57,8 @@ pub struct Summary {
     /// The paths outside the test that its programs tried to change or to connect to, without effect.
     #[serde(default)]
     pub(super) outside: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) withheld: Option<Withheld>,
     #[serde(default)]
     checks: Vec<CheckResult>,
     /// Why the test shows little, or why it has no verdict.
@@ -96,7 +100,7 @@ impl Summary {
     pub(super) fn new(config: &Config, dir: PathBuf) -> Summary {
         let (system, workload) = match &config.program {
             Program::Server(server) => (server.system.name(), server.settings.workload.to_string()),
-            Program::Commands(commands) => (COMMANDS_SYSTEM.to_owned(), commands.run.clone()),
+            Program::Commands(commands) => (COMMANDS_SYSTEM.to_owned(), secrets::mask_setting(&commands.run)),
         };
         Summary {
             version: VERSION,
@@ -115,6 +119,7 @@ impl Summary {
             findings: Vec::new(),
             never_synced: Vec::new(),
             outside: Vec::new(),
+            withheld: None,
             weak: Vec::new(),
             dir,
             is_recheck: false,
@@ -314,6 +319,7 @@ impl Summary {
         facts.push(("states", format!("{states}; {skipped} skipped as identical")));
         let rest = if self.exhausted { "; no state is left" } else { "" };
         facts.push(("classes", format!("{} of {} tried{rest}", self.classes.tried, self.classes.seen)));
+        facts.extend(self.withheld.as_ref().map(|withheld| ("withheld", withheld.sentence())));
         facts
     }
 }

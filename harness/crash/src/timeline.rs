@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ordeal_history::display::{counted, shortened};
 use ordeal_lab::disk::call::CallKind;
+use ordeal_output::secrets;
 use serde::{Deserialize, Serialize};
 
 use super::advice::user_path;
@@ -120,7 +121,7 @@ impl Excerpt<'_> {
             }
             Span::Acknowledged { count, time_ns } => {
                 let printed = String::from_utf8_lossy(self.recording.history.printed(time_ns));
-                let line = printed.lines().next_back().unwrap_or_default();
+                let line = secrets::mask(printed.lines().next_back().unwrap_or_default());
                 let earlier = if count > 1 { format!("{count} lines, the last is ") } else { String::new() };
                 return Step::new(StepKind::Acknowledgement, &format!("printed {earlier}`{line}`"));
             }
@@ -134,7 +135,7 @@ impl Excerpt<'_> {
         let text = if first == last {
             event.to_string()
         } else {
-            format!("{} writes to {}", last - first + 1, call.path.raw)
+            format!("{} writes to {}", last - first + 1, secrets::mask(&call.path.raw))
         };
         Step {
             calls: Some((first + 1, last + 1)),

@@ -63,6 +63,11 @@ pub fn status_field(pid: impl Display, name: &str) -> Option<String> {
     String::from_utf8_lossy(&text).lines().find_map(value)
 }
 
+/// Returns the permissions that a new file of this process lacks.
+pub fn umask() -> u32 {
+    status_field("self", "Umask").and_then(|digits| u32::from_str_radix(&digits, 8).ok()).unwrap_or(0)
+}
+
 /// Returns whether a set of signals in the status of a process, such as `SigIgn`, has `signal`.
 pub fn has_signal(pid: impl Display, set: &str, signal: nix::sys::signal::Signal) -> bool {
     signal_set(pid, set) & 1 << (signal as i32 - 1) != 0

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 
 pub use crate::exit::explain;
-use crate::secrets;
 use crate::waits::Waits;
 
 /// The interval between progress lines if stderr is not a terminal.
@@ -87,7 +86,7 @@ impl Default for Screen {
 /// Prints a line to stderr.
 pub fn say(line: &str) {
     // A closed pipe is not an error.
-    let _ = writeln!(std::io::stderr(), "{}", secrets::mask(line));
+    let _ = writeln!(std::io::stderr(), "{line}");
 }
 
 #[cfg(test)]

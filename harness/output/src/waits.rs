@@ -12,8 +12,6 @@ use ordeal_base::latch::Latch;
 use ordeal_base::text::{head, one_line};
 use ordeal_base::threads::Lock;
 
-use crate::secrets;
-
 /// Without a spinner, a wait gets a line after this time, and again after each further one.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// The words may quote a node's reply.
@@ -123,7 +121,7 @@ impl Drop for Wait {
 
 fn say(line: &str) {
     // A closed pipe is not an error.
-    let _ = writeln!(std::io::stderr(), "{}", secrets::mask(line));
+    let _ = writeln!(std::io::stderr(), "{line}");
 }
 
 #[cfg(test)]

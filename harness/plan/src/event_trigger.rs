@@ -15,6 +15,7 @@ use ordeal_base::node_id::NodeId;
 use ordeal_cluster::observe::{Hit, Kind, Pattern, Seen, is_glob_match};
 use ordeal_lab::disk::call::{CallKind, Side};
 use ordeal_lab::net::kernel::turns::{BULK, TurnPoint};
+use ordeal_output::secrets;
 
 use super::{Conditions, Fault, SyntaxError, Victims, WalkStep, Words};
 
@@ -96,6 +97,7 @@ impl EventTrigger {
         let (kind, count) = read_kind(&mut own).ok_or_else(|| words.error("an event"))?;
         let no_point = own.error(r#"a point like "7000/3 end" or "*/bulk middle""#);
         let text = kind.has_text().then(|| own.string()).flatten().unwrap_or_default();
+        let text = secrets::restore(&text).into_owned();
         if kind.is_turn() && !can_match_turn(&text) {
             return Err(no_point);
         }
@@ -193,7 +195,11 @@ pub(super) fn names_after(preposition: &str) -> String {
 
 impl fmt::Display for EventTrigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let pattern = self.pattern.to_string();
+        let mut pattern = self.pattern.clone();
+        if matches!(pattern.kind, Kind::Log | Kind::Call(..)) {
+            pattern.text = secrets::mask_setting(&pattern.text);
+        }
+        let pattern = pattern.to_string();
         match self.count {
             1 => f.write_str(&pattern)?,
             count => f.write_str(&pattern.replacen(' ', &format!(" {count} "), 1))?,

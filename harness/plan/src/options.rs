@@ -42,7 +42,7 @@ settings! {
         system: Option<String> = Option::or => "system" text;
         /// Set a parameter of the system file, or a variable of the compose file; can be repeated
         #[arg(long, value_name = "KEY=VALUE", value_parser = secrets::parse_flag, help_heading = SYSTEM)]
-        set: Vec<String> = append => "set" Vec::clone, "workload" Options::replaceable_workload;
+        set: Vec<String> = append => "set" masked_assignments, "workload" Options::replaceable_workload;
         /// Take the workload, the nemesis and all defaults from a Rust test in this test executable
         #[arg(long, value_name = "PATH", requires = "test", help_heading = SYSTEM)]
         test_bin: Option<PathBuf> = Option::or => "test-bin" path;
@@ -52,7 +52,7 @@ settings! {
         /// Start the nodes from an older version, and replace them one at a time during the run: an executable of the
         /// built-in store, or with --system another file or KEY=VALUE,KEY=VALUE
         #[arg(long, value_name = "OLD", value_parser = |text: &str| secrets::parse_flag(text).map(PathBuf::from), help_heading = SYSTEM)]
-        upgrade_from: Option<PathBuf> = Option::or => "upgrade-from" path;
+        upgrade_from: Option<PathBuf> = Option::or => "upgrade-from" masked_version;
         /// What a power loss may do to unsynced data [default: the system's own model]
         #[arg(long, value_enum, value_name = "MODEL")]
         disk_model: Option<DiskModel> = Option::or => "disk-model" name;
@@ -136,7 +136,7 @@ settings! {
         node_bin: Option<PathBuf> = Option::or => "node-bin" path;
         /// An argument for every node; can be repeated
         #[arg(long = "node-arg", value_name = "ARG", allow_hyphen_values = true, value_parser = secrets::parse_flag, help_heading = STORE)]
-        node_args: Vec<String> = join_arguments => "node-arg" Vec::clone;
+        node_args: Vec<String> = join_arguments => "node-arg" masked_arguments;
         /// Seed of every random choice [default: random, and printed]
         #[arg(long, value_name = "S", help_heading = WORKLOAD)]
         seed: Option<u64> = Option::or => "seed" text;
@@ -366,10 +366,10 @@ impl Options {
         Ok(options)
     }
 
-    /// Returns the values of `--set` that are in effect. The last value of a parameter wins.
-    pub fn assignments(&self) -> Vec<&str> {
-        let mut assignments = Vec::<&str>::new();
-        for assignment in &self.set {
+    /// Returns the values of `--set` that are in effect, without their secrets. The last value of a parameter wins.
+    pub fn assignments(&self) -> Vec<String> {
+        let mut assignments = Vec::<String>::new();
+        for assignment in masked_assignments(&self.set) {
             assignments.retain(|earlier| earlier.split('=').next() != assignment.split('=').next());
             assignments.push(assignment);
         }
@@ -423,6 +423,19 @@ fn append<T: Clone>(above: Vec<T>, below: Vec<T>) -> Vec<T> {
 
 fn prepend(above: Vec<String>, below: Vec<String>) -> Vec<String> {
     [above, below].concat()
+}
+
+fn masked_assignments(assignments: &[String]) -> Vec<String> {
+    assignments.iter().map(|assignment| secrets::mask_assignment(assignment)).collect()
+}
+
+fn masked_arguments(arguments: &[String]) -> Vec<String> {
+    arguments.iter().map(|argument| secrets::mask_setting(argument)).collect()
+}
+
+/// An older version is a path, or assignments.
+fn masked_version(version: &Option<PathBuf>) -> Option<String> {
+    path(version).map(|text| if text.contains('=') { secrets::mask_assignment(&text) } else { text })
 }
 
 fn auto(is_auto: &bool) -> Option<String> {

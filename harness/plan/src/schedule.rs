@@ -6,7 +6,6 @@ use std::str::FromStr;
 
 use anyhow::Context;
 use ordeal_base::text::one_line;
-use ordeal_output::secrets;
 use ordeal_system::Capabilities;
 
 use super::lexer::unquoted;
@@ -103,7 +102,7 @@ impl Schedule {
             } else if words.peek().is_some()
                 && let Some(system) = system
             {
-                parsed.entries.push(read_entry(number, &secrets::restore(line), system)?);
+                parsed.entries.push(read_entry(number, line, system)?);
             }
         }
         // Some stored schedules leave out kills like this, and keep the kinds that `kill` includes.

@@ -11,7 +11,6 @@ use ordeal_base::mask;
 use ordeal_base::text::one_line;
 use ordeal_history::display::{Status, moment};
 use ordeal_output::escape::ends;
-use ordeal_output::secrets;
 use serde::Serialize;
 
 use super::entry::{Entry, is_node};
@@ -42,7 +41,7 @@ impl<'a> Reasons<'a> {
     pub fn of(entries: &[&'a dyn Entry]) -> Reasons<'a> {
         let mut reasons = HashMap::new();
         for error in entries.iter().filter_map(|&op| op.error()) {
-            reasons.entry(error).or_insert_with(|| without_node(&secrets::mask(error)));
+            reasons.entry(error).or_insert_with(|| without_node(error));
         }
         let mut variants: HashMap<String, BTreeSet<String>> = HashMap::new();
         for text in reasons.values() {

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use maud::{Html, html};
 use ordeal_history::display::shell_word;
+use ordeal_results::artifacts::withheld;
 use ordeal_results::artifacts::{RunDir, SHRUNK_RUN, StoreError};
 
 use super::markup::Text;
@@ -79,6 +80,7 @@ pub fn relocate(dir: &Path, destination: &Path) -> Result<(), StoreError> {
     if dir.join(SHRUNK_RUN).symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
         relocate(&dir.join(SHRUNK_RUN), &destination.join(SHRUNK_RUN))?;
     }
+    withheld::relocate(dir, destination);
     let run = RunDir::new(dir.to_owned());
     let Ok(page) = std::fs::read_to_string(run.report()) else { return Ok(()) };
     let changed = with_command(&page, &command(destination));

@@ -3,6 +3,7 @@
 use maud::{Html, html};
 use ordeal_lab::LabKind;
 use ordeal_plan::{ReadLevel, seconds};
+use ordeal_results::artifacts::withheld::Withheld;
 use ordeal_results::artifacts::{Coverage, Event, FaultSpan, FaultTable, RunResult};
 
 use super::markup::{self, cell};
@@ -44,6 +45,9 @@ pub(super) fn settings(run: &RunResult) -> Html {
             }
             @if !options.set.is_empty() {
                 (markup::note(&format!("Parameters: {}", options.assignments().join(", "))))
+            }
+            @if let Some(withheld) = Withheld::read(dir.path()) {
+                p.dim { "Withheld: " (cell(&withheld.sentence())) }
             }
             @if let Some((_, roles)) = run.coverage.as_ref().and_then(Coverage::roles_row) {
                 p.dim { "Roles: " (cell(&roles)) }

@@ -9,6 +9,7 @@ use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 use ordeal_plan::{NodeNames, seconds};
 use ordeal_results::artifacts::fault_log::LoggedKinds;
+use ordeal_results::artifacts::withheld::Withheld;
 use ordeal_results::artifacts::{
     Availability, Coverage, Diagnosis, Event, FaultSpan, Metric, Operations, Recurrence, RunResult,
     Unavailability, Warning, named_events,
@@ -100,6 +101,7 @@ pub fn brief(result: &RunResult) -> String {
         summary.stopped.iter().map(|stop| row("stopped", &format!("at the first violation: {stop}"))),
     );
     notes.extend(warnings(&run).map(|warning| row("warning", warning)));
+    notes.extend(Withheld::read(run.dir.path()).map(|withheld| row("withheld", &withheld.brief())));
 
     // Problems and the reasons for a weak verdict matter more than the optional rows.
     let available = LINES_MAX - location.len() - verdict.len();
@@ -274,6 +276,9 @@ fn full(run: &RunResult) -> String {
     row("run", &summary.dir);
     if let Some(names) = super::diagnostics::row(&run.dir) {
         row("diagnostics", &names);
+    }
+    if let Some(withheld) = Withheld::read(run.dir.path()) {
+        row("withheld", &withheld.sentence());
     }
     let outcome = run.outcome();
     if let Some(history) = outcome.history.as_ref().filter(|_| has_begun) {

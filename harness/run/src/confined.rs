@@ -4,6 +4,7 @@ use std::path::Path;
 
 use ordeal_base::text::printable;
 use ordeal_lab::machine::{Confinement, Outside};
+use ordeal_output::secrets;
 use ordeal_results::artifacts::{Warning, WarningKind};
 
 /// The paths that a warning names.
@@ -25,7 +26,8 @@ pub(super) fn confine<T: Send>(
 /// Returns the warning that names the paths, if there are any.
 pub(super) fn warning(outside: &Outside) -> Option<Warning> {
     let paths = outside.paths();
-    let mut names = Vec::from_iter(paths.iter().take(PATHS_SHOWN).map(|path| printable(path))).join(", ");
+    let mut names =
+        Vec::from_iter(paths.iter().take(PATHS_SHOWN).map(|path| printable(&secrets::mask(path)))).join(", ");
     if paths.len() > PATHS_SHOWN {
         names += &format!(" and {} more", paths.len() - PATHS_SHOWN);
     }

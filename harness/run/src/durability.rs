@@ -16,6 +16,7 @@ use ordeal_base::text::printable;
 use ordeal_cluster::Cluster;
 use ordeal_history::display::counted;
 use ordeal_output::checks::Check;
+use ordeal_output::secrets;
 use ordeal_system::external::jobs::effects_dir;
 
 use super::Run;
@@ -67,11 +68,16 @@ impl Run<'_> {
         };
         let stray = cluster.processes().strays().data_file(baseline.began);
         if let Some(path) = stray {
-            miss(format!("a node read {} after a power loss", printable(&path.to_string_lossy())));
+            miss(format!(
+                "a node read {} after a power loss",
+                printable(&secrets::mask(&path.to_string_lossy()))
+            ));
         } else if syncs * WRITES_PER_SYNC_MAX < writes {
             let bytes_min = writes / cluster.nodes().len() as u64;
             let proof = match file_outside(cluster, &self.session.dir.nodes(), baseline.began, bytes_min) {
-                Some(path) => Some(format!("a node writes to {}", printable(&path.to_string_lossy()))),
+                Some(path) => {
+                    Some(format!("a node writes to {}", printable(&secrets::mask(&path.to_string_lossy()))))
+                }
                 None if syncs > 0 => None,
                 None if losses.has_hit_all_nodes => Some(format!("{acknowledged} survived without any sync")),
                 None if !losses.has_met_changes && writes_other_files(cluster) => {

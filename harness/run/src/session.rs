@@ -23,12 +23,11 @@ use ordeal_output::exit::Cause;
 use ordeal_output::interrupt::Interrupt;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_output::progress::{Screen, explain};
-use ordeal_output::secrets;
 use ordeal_plan::{FaultKind, NodeNames, Plan};
 use ordeal_report as report;
 use ordeal_report::quick_unknowns::name_unrecognized_error;
 use ordeal_results::artifacts::{
-    Coverage, Event, EventLog, RunDir, RunResult, Store, Warning, named_problem,
+    Coverage, Event, EventLog, RunDir, RunResult, Store, Warning, named_problem, withheld,
 };
 use ordeal_results::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
 use ordeal_results::verdict::{RunFacts, conclude, histories, speed};
@@ -162,23 +161,8 @@ impl<'a> Session<'a> {
         cluster.disks().close()
     }
 
-    /// Checks the history, writes the verdict and the report, and masks the secrets in what other programs have written.
-    /// A passing run drops its data directories.
+    /// Checks the history, and writes the verdict and the report. A passing run drops its data directories.
     pub fn conclude(
-        &self,
-        facts: RunFacts,
-        coverage: Option<(Coverage, Expected)>,
-        budget: &Budget,
-    ) -> anyhow::Result<RunResult> {
-        // The checker comes first, since it must see the values that the clients saw.
-        let result = self.judge(facts, coverage, budget);
-        if let Err(error) = secrets::mask_tree(self.dir.path()) {
-            self.screen.say(&format!("error: {}", explain(&error)));
-        }
-        result
-    }
-
-    fn judge(
         &self,
         mut facts: RunFacts,
         coverage: Option<(Coverage, Expected)>,
@@ -235,16 +219,36 @@ impl<'a> Session<'a> {
         if !passed && let Err(error) = self.dir.write_diagnostics(self.diagnostics.locked().clone()) {
             self.screen.say(&error.to_string());
         }
+        if passed {
+            self.dir.drop_data();
+        }
+        if let Err(error) = self.share(passed) {
+            self.screen.say(&format!("error: {}", explain(&error)));
+        }
         let reported = self.dir.write_report(&report::html(&concluded)).and(covered);
         // Written even if the report failed: a run without a summary counts as interrupted.
         match self.dir.write_result(&concluded.result).and(reported) {
-            Ok(()) if passed => self.dir.drop_data(),
             Ok(()) => {}
             Err(error) if passed => return Err(error.into()),
             // A full disk must not hide a finding.
             Err(error) => self.screen.say(&error.to_string()),
         }
         Ok(concluded.result)
+    }
+
+    /// Takes out the files of other programs that hold secrets. What the nodes of a passing run have left is no evidence.
+    fn share(&self, passed: bool) -> anyhow::Result<()> {
+        let dir = self.dir.path();
+        let mut evidence = Vec::new();
+        for file in self.dir.foreign_files().into_iter().filter(|file| withheld::has_secret(dir, file)) {
+            if passed && dir.join(&file).starts_with(self.dir.nodes()) {
+                withheld::discard(dir, &file)?;
+            } else {
+                evidence.push(file);
+            }
+        }
+        withheld::withhold(dir, &evidence)?;
+        Ok(withheld::share(dir)?)
     }
 
     /// Returns the node that joins during the run, if the system admits one.

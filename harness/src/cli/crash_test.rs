@@ -67,13 +67,13 @@ pub struct CrashTestArgs {
     ])]
     nodes: Option<u32>,
     /// Shell command that prepares the simulated directory. Its results are durable
-    #[arg(long, value_name = "CMD", value_parser = secrets::parse_command, requires = "run", help_heading = "Shell commands")]
+    #[arg(long, value_name = "CMD", value_parser = parse_command, requires = "run", help_heading = "Shell commands")]
     setup: Option<String>,
     /// Shell command to crash, in place of a server. Each line that it prints is an acknowledgement
-    #[arg(long, value_name = "CMD", value_parser = secrets::parse_command, requires = "check", help_heading = "Shell commands")]
+    #[arg(long, value_name = "CMD", value_parser = parse_command, requires = "check", help_heading = "Shell commands")]
     run: Option<String>,
     /// Shell command that must succeed after each crash. It reads the acknowledgements on stdin
-    #[arg(long, value_name = "CMD", value_parser = secrets::parse_command, requires = "checked", help_heading = "Shell commands", conflicts_with_all = [
+    #[arg(long, value_name = "CMD", value_parser = parse_command, requires = "checked", help_heading = "Shell commands", conflicts_with_all = [
         "system", "skip_first_start", "workload", "operations", "clients", "consistency_models", "node_bin", "node_args",
     ])]
     check: Option<String>,
@@ -308,11 +308,7 @@ impl CrashTestArgs {
             })?;
         }
         commands.mark_secrets();
-        commands
-            .texts()
-            .try_for_each(|text| secrets::require(text))
-            .context("a command")
-            .map_err(input_error)?;
+        commands.texts().try_for_each(secrets::require).context("a command").map_err(input_error)?;
         Ok(Some(commands))
     }
 
@@ -343,6 +339,11 @@ impl CrashTestArgs {
             skip_first_start: self.skip_first_start,
         })
     }
+}
+
+/// Restores the placeholders of a shell command, whose secrets are marked once its directory is known.
+fn parse_command(text: &str) -> Result<String, !> {
+    Ok(secrets::restore(text).into_owned())
 }
 
 /// Reads the settings of a kept image.

@@ -10,7 +10,6 @@ use ordeal_base::text::printable;
 use ordeal_history::display::shell_word;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::say;
-use ordeal_output::secrets;
 use ordeal_results::artifacts::{LATEST, RunDir, RunResult, RunState, Store};
 
 use super::output::print;
@@ -64,7 +63,6 @@ pub(super) fn execute(args: &ExportArgs) -> CommandResult {
 
 fn export_run(run: &RunDir, args: &ExportArgs) -> CommandResult {
     let result = failed(run).map_err(input_error)?;
-    secrets::require_masked(run.path()).map_err(input_error)?;
     let required_ops =
         result.summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
     let export = RunExport::of(run, result).map_err(input_error)?;
@@ -94,7 +92,6 @@ fn write_atomically(out: &Path, write: impl FnOnce(&Path) -> anyhow::Result<Writ
         let is_output = error.chain().count() == 1 && error.is::<std::io::Error>();
         Failure { cause: if is_output { Cause::SetUp } else { Cause::BadInput }, error }
     })?;
-    secrets::mask_tree(part.path()).map_err(set_up_error)?;
     publish(part.path(), out).with_context(context).map_err(set_up_error)?;
     notes.iter().for_each(|note| say(&printable(&format!("note: {note}"))));
     let explain = |headline: &str, error: anyhow::Error| {

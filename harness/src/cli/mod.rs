@@ -39,7 +39,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use ordeal_output::exit::Cause;
 use ordeal_output::failure::Failure;
-use ordeal_output::progress::{explain, say};
+use ordeal_output::progress::say;
 use ordeal_run::spec::FileAdapter;
 
 use crate::doctor::{self, DoctorArgs};
@@ -119,7 +119,7 @@ impl HarnessCommand {
             HarnessCommand::Compare(args) => compare::execute(&args),
         };
         result.unwrap_or_else(|failure| {
-            say(&format!("error: {}", explain(&failure.error)));
+            say(&format!("error: {}", failure.explained()));
             ExitCode::from(failure.cause.code())
         })
     }

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
-use ordeal_output::secrets;
 use ordeal_report::repeat;
 use ordeal_results::artifacts::{LATEST, Store};
 
@@ -41,7 +40,7 @@ pub(super) fn page(dir: &Path, again: bool) -> Result<PathBuf, Failure> {
     let path = dir.join(PAGE);
     if again || !path.exists() {
         let report = Report::read(dir).map_err(input_error)?;
-        write_atomically(&path, |part| secrets::write(part, report.html()).map_err(set_up_error))?;
+        write_atomically(&path, |part| std::fs::write(part, report.html()).map_err(set_up_error))?;
         // The directory may have been moved, and the pages to which this one links have paths too.
         report.write_own_page(dir).map_err(set_up_error)?;
         for run in Store::at(&dir.join(FAILURES)).runs().unwrap_or_default() {

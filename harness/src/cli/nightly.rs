@@ -258,7 +258,6 @@ impl NightlyArgs {
                 .with_context(|| format!("{}\n{CONFIG_HINT}", path.display()))
                 .map_err(input_error)?;
         }
-        settings.mark_secrets();
         settings.config.speed = self.speed.map(Speed::factor).or(settings.config.speed);
         // The built-in store fails over quickly, and a Rust test has its own settings.
         settings.chooses_speed = settings.config.speed.is_none()
@@ -273,12 +272,13 @@ impl NightlyArgs {
         }
         self.select_profiles(&mut settings, defaults, file.as_ref().is_none_or(is_replicated))
             .map_err(usage_error)?;
+        settings.mask_secrets();
         Ok((settings, file))
     }
 
     fn note_failed_start(&self, failure: &Failure) {
         if self.shard.is_some() && !self.dry_run {
-            note_failed_start(&self.output.store, &explain(&failure.error));
+            note_failed_start(&self.output.store, &failure.explained());
         }
     }
 
@@ -455,7 +455,7 @@ impl Output {
     fn publish(&self, store: &Store, report: &Report) -> CommandResult {
         let mut exit = report.exit();
         if let Err(error) =
-            report.write(store).and(self.with_junit(|path| secrets::write(path, report.junit())))
+            report.write(store).and(self.with_junit(|path| std::fs::write(path, report.junit())))
         {
             say(&format!("error: {}", explain(&error)));
             // A full disk must not hide a finding.

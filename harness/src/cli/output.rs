@@ -5,7 +5,6 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use ordeal_history::display::printable;
-use ordeal_output::secrets;
 use serde::Serialize;
 
 use super::{CommandResult, Failure, set_up_error};
@@ -19,7 +18,7 @@ pub(super) fn print(text: &str, code: u8) -> CommandResult {
 /// Prints a part of a result, after which the command goes on.
 pub(super) fn print_part(text: &str) -> Result<(), Failure> {
     // Keys, values and node names come from files and servers.
-    let text = secrets::mask(text).split('\n').map(printable).collect::<Vec<_>>().join("\n");
+    let text = text.split('\n').map(printable).collect::<Vec<_>>().join("\n");
     let mut stdout = io::stdout().lock();
     let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
     ignore_closed_pipe(written).context("write the result").map_err(set_up_error)

@@ -11,7 +11,6 @@ use ordeal_history::Budget;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 use ordeal_output::progress::say;
-use ordeal_output::secrets;
 use ordeal_report::page::{file_page, html_around};
 use ordeal_report::{GENERATOR, repeat, shrunk};
 use ordeal_results::artifacts::{LATEST, RunDir, RunState, Store};
@@ -127,7 +126,7 @@ fn execute_file(args: &ReportArgs) -> CommandResult {
     }
     let hint = "hint: use -o FILE in an existing, writable directory";
     let write_error = |error| set_up_error(anyhow::anyhow!("{}: {error}\n{hint}", output.display()));
-    write_atomically(&output, |part| secrets::write(part, page).map_err(write_error))?;
+    write_atomically(&output, |part| std::fs::write(part, page).map_err(write_error))?;
     present(args, &output)
 }
 

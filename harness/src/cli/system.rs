@@ -98,7 +98,7 @@ fn list(only: Option<&str>, as_json: bool) -> CommandResult {
     for name in names {
         let file = load(name, &[])?;
         file.system.print_warnings();
-        systems.push(file.summary);
+        systems.push(file.summary.masked());
     }
     if as_json {
         return print_json(&json!({"version": 1, "systems": systems}), 0);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use ordeal_output::secrets;
 use ordeal_plan::Schedule;
-use ordeal_system::external::secrets::mark_system;
+use ordeal_system::external::secrets::{mark_system, mask_table, restore_table};
 use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME, relocate};
 use toml::{Table, Value};
 
@@ -109,9 +109,9 @@ impl Bundle {
         self.write_files(&out.join(DIR), redactor)?;
         // The other settings are our own words, which a variable may hold by chance.
         for text in self.schedule.options.node_args.iter_mut().chain(&mut self.schedule.options.set) {
-            *text = redactor.text(text);
+            *text = redactor.text(&secrets::mask_setting(text));
         }
-        secrets::write(out.join(name), self.schedule.to_string())?;
+        fs::write(out.join(name), self.schedule.to_string())?;
         let system_files = [FILE_NAME, UPGRADE_FILE_NAME].map(|name| format!("{DIR}/{name}"));
         self.notes.extend(left_out::of_settings(out, &[name, &system_files[0], &system_files[1]]));
         write_script(out, command)
@@ -191,7 +191,7 @@ impl Bundle {
                 self.withheld.push((from.clone(), shown));
                 continue;
             }
-            let copy = redacted(&bytes, &shown, redactor, &mut self.notes);
+            let copy = redacted(&secrets::mask_bytes(&bytes), &shown, redactor, &mut self.notes);
             if let Some(note) = left_out::of_copy(&shown, &copy) {
                 self.notes.push(note);
                 self.withheld.push((from.clone(), shown));
@@ -202,10 +202,10 @@ impl Bundle {
                 PermissionsExt::from_mode(from.metadata()?.permissions().mode() & 0o777),
             )?;
         }
-        for (table, name) in self.table.iter().chain(&self.older).zip([FILE_NAME, UPGRADE_FILE_NAME]) {
+        for (table, name) in self.table.iter_mut().chain(&mut self.older).zip([FILE_NAME, UPGRADE_FILE_NAME])
+        {
             fs::create_dir_all(dir.join(layout.place(&self.files.here)))?;
-            let mut table = table.clone();
-            secrets::mask_table(&mut table);
+            mask_table(table);
             let shown = Path::new(DIR).join(name);
             fs::write(
                 dir.join(name),
@@ -216,10 +216,9 @@ impl Bundle {
     }
 }
 
-/// Returns a file without its secrets, and if it is text, without private paths and values. It notes the latter.
+/// Returns a file without private paths and values, if it is text, and notes that.
 fn redacted(bytes: &[u8], shown: &Path, redactor: &Redactor, notes: &mut Vec<String>) -> Vec<u8> {
     let text = String::from_utf8_lossy(bytes);
-    let text = secrets::mask(&text);
     let redacted = redactor.text(&text);
     let is_text = str::from_utf8(bytes).is_ok();
     if redacted != text {
@@ -246,7 +245,7 @@ pub(super) fn write_script(out: &Path, command: &str) -> anyhow::Result<()> {
 fn read_system_file(path: &Path) -> anyhow::Result<(Table, PathBuf)> {
     let text = fs::read_to_string(path)?;
     let mut table: Table = text.parse()?;
-    secrets::restore_table(&mut table);
+    restore_table(&mut table);
     // The parameters have the values that were drawn.
     table.remove("vary");
     table.remove("vary_fast");

@@ -12,7 +12,9 @@ use regex_lite::Regex;
 
 use super::bundle::{REPRODUCE, write_script};
 use super::check::{SetUp, Trial};
-use super::crash::{COMMAND, Finding, STATE, TestResult, logged_in, read, recording_log};
+use super::crash::{
+    COMMAND, Finding, STATE, TestResult, copy_image, logged_in, note_unmasked, read, recording_log,
+};
 use super::files::{file_name, normalize};
 use super::redact::{Redactor, is_system_path};
 use super::{Written, copy_lines, left_out, markdown};
@@ -44,10 +46,8 @@ pub(super) fn write(
         ensure!(path.exists(), "--include {}: no such file", path.display());
         files.insert(place(&normalize(path), &here), normalize(path));
     }
-    let mut notes = vec![
-        "disk/ and no-crash/ have the commands' files, from which only known secrets were removed."
-            .to_owned(),
-    ];
+    let mut notes =
+        vec!["disk/ and no-crash/ have the commands' files, except those with known secrets.".to_owned()];
     for (name, path) in &files {
         let copy = out.join(FILES).join(name);
         fs::create_dir_all(copy.parent().unwrap_or(out))?;
@@ -59,15 +59,13 @@ pub(super) fn write(
     let binaries = secrets::files_in(&out.join(FILES)).filter(|path| left_out::is_binary(path));
     logged_in(dir, "check.log").mark_those_in(images.chain(binaries))?;
     let withheld = remove_secrets(out, &files, &mut notes)?;
+    note_unmasked(dir, &mut redactor);
     commands.save(out)?;
     notes.extend(left_out::of_settings(out, &[COMMANDS]));
     write_script(out, COMMAND)?;
     // The check must read exactly the lines that it has failed on.
-    for name in IMAGE_PARTS {
-        copy_tree(&dir.join(name), &out.join(name))?;
-        secrets::mask_image(&out.join(name))?;
-    }
-    notes.extend(left_out::of_images(out, &IMAGE_PARTS));
+    copy_image(dir, out)?;
+    notes.extend(left_out::of_images(out)?);
     for name in [STATE, "calls.txt", "check.log"].into_iter().chain(recording_log(dir)) {
         copy_lines(&dir.join(name), &out.join(name), |line| redactor.log_line(line))?;
     }
@@ -118,7 +116,10 @@ fn remove_secrets(
             fs::remove_file(&copy)?;
             notes.push(left_out::of_file(&place));
         } else if let Some(note) = left_out::of_copy(&place, &secrets::mask_bytes(&contents)) {
-            secrets::mask_tree(&copy)?;
+            let mode = copy.metadata()?.permissions();
+            fs::remove_file(&copy)?;
+            fs::write(&copy, secrets::mask_bytes(&contents))?;
+            fs::set_permissions(&copy, mode)?;
             notes.push(note);
         } else {
             continue;
@@ -189,7 +190,9 @@ fn report(
 ) -> String {
     let all =
         [("setup", commands.setup.as_ref()), ("run", Some(&commands.run)), ("check", Some(&commands.check))];
-    let mut rows = Vec::from_iter(all.into_iter().filter_map(|(label, text)| Some((label, text?.clone()))));
+    let mut rows = Vec::from_iter(
+        all.into_iter().filter_map(|(label, text)| Some((label, secrets::mask_setting(text?)))),
+    );
     rows.extend([
         ("disk model", format!("{:?}", commands.disk).to_lowercase()),
         ("ordeal", env!("CARGO_PKG_VERSION").to_owned()),

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use ordeal_crash::{COMMANDS, Needs, RECORDING_LOG, SETTINGS, StoredTest};
+use ordeal_crash::masked_image::COPIES;
+use ordeal_crash::{COMMANDS, IMAGE_PARTS, Needs, RECORDING_LOG, SETTINGS, StoredTest};
 use ordeal_lab::directory::copy_tree;
 use ordeal_output::secrets;
 use ordeal_plan::Schedule;
@@ -14,6 +15,7 @@ use serde::Deserialize;
 use super::bundle::Bundle;
 use super::check::{SetUp, Trial};
 use super::files::file_name;
+use super::logged::Logged;
 use super::redact::Redactor;
 use super::{Written, commands, copy_lines, left_out, markdown};
 
@@ -72,9 +74,7 @@ impl CrashExport {
                 &image.with_context(|| format!("crash test {name} has no failing image\n{hint}"))?,
             ));
         }
-        let dir = dir.canonicalize()?;
-        secrets::require_masked(dir.parent().unwrap_or(&dir))?;
-        Ok(Some(CrashExport { dir }))
+        Ok(Some(CrashExport { dir: dir.canonicalize()? }))
     }
 
     /// Fills an empty directory.
@@ -91,21 +91,22 @@ impl CrashExport {
         let mut bundle = Bundle::of(&self.dir, schedule, included)?;
         let logged = logged_in(&self.dir, "server.log");
         logged.mark_those_in(secrets::files_in(&self.dir.join(DISK)).chain(bundle.binary_files()))?;
-        let redactor = bundle.redactor(self.dir.parent().as_slice(), "test");
+        let mut redactor = bundle.redactor(self.dir.parent().as_slice(), "test");
+        note_unmasked(&self.dir, &mut redactor);
         let state: Finding = read(&self.dir.join(STATE))?;
         bundle.write(out, SETTINGS, COMMAND, &redactor)?;
-        self.copy_disk(out, &bundle)?;
-        secrets::mask_image(&out.join(DISK))?;
-        bundle.notes.extend(left_out::of_images(out, &[DISK]));
+        copy_image(&self.dir, out)?;
+        for disk in [out.join(DISK), out.join(COPIES).join(DISK)].iter().filter(|disk| disk.exists()) {
+            self.relocate_files(disk, &bundle)?;
+        }
+        bundle.notes.extend(left_out::of_images(out)?);
         for name in [STATE, "history.jsonl"] {
             copy_lines(&self.dir.join(name), &out.join(name), |line| redactor.history_line(line))?;
         }
         for name in ["calls.txt", "server.log"].into_iter().chain(recording_log(&self.dir)) {
             copy_lines(&self.dir.join(name), &out.join(name), |line| redactor.log_line(line))?;
         }
-        bundle
-            .notes
-            .push(format!("{DISK}/ has the server's files, from which only known secrets were removed."));
+        bundle.notes.push(format!("{DISK}/ has the server's files, except those with known secrets."));
 
         let trial = Trial::of(out, &bundle)?;
         let set_up = trial.set_up(&bundle);
@@ -140,11 +141,10 @@ impl CrashExport {
 
     /// The system's `[files]` are part of the image, and may name the directory on which it was mounted. That is also
     /// the server's working directory.
-    fn copy_disk(&self, out: &Path, bundle: &Bundle) -> anyhow::Result<()> {
-        copy_tree(&self.dir.join(DISK), &out.join(DISK))?;
+    fn relocate_files(&self, disk: &Path, bundle: &Bundle) -> anyhow::Result<()> {
         let test = regex_lite::escape(&self.dir.parent().unwrap_or(&self.dir).to_string_lossy());
         let mount = Regex::new(&format!(r#"({test}|/[^\s"'=:,/][^\s"'=:,]*)/scratch/n1/data"#))?;
-        let disk = out.join(DISK).canonicalize()?;
+        let disk = disk.canonicalize()?;
         let files = bundle.table.as_ref().and_then(|table| table.get("files")?.as_table());
         let names = files.into_iter().flat_map(toml::Table::keys);
         for path in
@@ -199,9 +199,25 @@ fn report(
     ])
 }
 
+/// Copies the parts of a finding that a recheck needs byte for byte.
+pub(super) fn copy_image(finding: &Path, out: &Path) -> anyhow::Result<()> {
+    for name in IMAGE_PARTS.iter().chain(&[COPIES]).filter(|name| finding.join(name).exists()) {
+        copy_tree(&finding.join(name), &out.join(name))?;
+    }
+    Ok(())
+}
+
+/// Shows the redactor the files of a finding that an export quotes.
+pub(super) fn note_unmasked(finding: &Path, redactor: &mut Redactor) {
+    for name in [STATE, "history.jsonl", "calls.txt", "server.log", RECORDING_LOG] {
+        redactor.note_file(&finding.join(name));
+    }
+    redactor.note_foreign(&String::from_utf8_lossy(&fs::read(finding.join("check.log")).unwrap_or_default()));
+}
+
 /// Returns the credentials in a log of an image, and in that of its recording.
-pub(super) fn logged_in(dir: &Path, log: &str) -> secrets::Logged {
-    let mut logged = secrets::Logged::default();
+pub(super) fn logged_in(dir: &Path, log: &str) -> Logged {
+    let mut logged = Logged::default();
     for name in [log].into_iter().chain(recording_log(dir)) {
         logged.add_file(&dir.join(name));
     }

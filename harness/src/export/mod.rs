@@ -10,6 +10,7 @@ mod commands;
 mod crash;
 mod files;
 mod left_out;
+mod logged;
 mod markdown;
 mod paths;
 mod redact;

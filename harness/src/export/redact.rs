@@ -1,6 +1,7 @@
 //! Removes home directories and the values of environment variables from exported text.
 //!
-//! These are private, but no secrets. Those are masked first, so that their placeholders are what a reader sees.
+//! These are private, but no secrets. A stored result has no secrets, unless it is from a release that did not mask, or
+//! the export has learned of further ones. Only secrets that its foreign text is seen to have are replaced.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,7 +10,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use ordeal_output::escape::Escaped;
-use ordeal_output::secrets;
+use ordeal_output::secrets::{self, Secret};
+
+use super::logged::without_credentials;
 
 /// A shorter value of a variable is probably a common word or a number.
 const VALUE_CHARS_MIN: usize = 12;
@@ -20,6 +23,10 @@ const SYSTEM_DIRS: [&str; 11] =
 const SHELL_VARIABLES: [&str; 3] = ["_", "PWD", "OLDPWD"];
 const HOME_PARENTS: [&str; 2] = ["/home/", "/Users/"];
 const REMOVED: &str = "REMOVED";
+/// Begins the checksum at the end of a history's line. A line without one is valid too.
+const CHECKSUM: &str = ",\"crc\":";
+/// What is left of a secret beside the `…` of a shortened text counts from this length on.
+const FRAGMENT_BYTES_MIN: usize = 6;
 
 /// The texts to replace, the longest first.
 pub(super) struct Redactor {
@@ -27,6 +34,8 @@ pub(super) struct Redactor {
     values: Vec<String>,
     /// The relative paths of the export's own files and directories. Text that refers to them must keep working.
     own_paths: BTreeSet<String>,
+    /// The values of the secrets that the stored result has.
+    unmasked: BTreeSet<Vec<u8>>,
 }
 
 impl Redactor {
@@ -67,7 +76,7 @@ impl Redactor {
         values.sort_by_key(|value| Reverse(value.len()));
         // A directory of the run keeps its name, even if a variable such as PWD holds a part of it.
         values.retain(|value| paths.iter().all(|(path, _)| path != value));
-        Redactor { paths, values, own_paths: BTreeSet::new() }
+        Redactor { paths, values, own_paths: BTreeSet::new(), unmasked: BTreeSet::new() }
     }
 
     /// Exempts the relative path of a file in the export, and those of its directories. Their names are public anyway.
@@ -76,13 +85,35 @@ impl Redactor {
         self.own_paths.extend(named.map(|dir| dir.display().to_string()));
     }
 
-    /// Replaces known paths and values, and any home directory.
+    /// Takes a stored setting, or the stored output of a program.
+    pub(super) fn note_foreign(&mut self, text: &str) {
+        self.note_if(text, |_| true);
+    }
+
+    /// Takes a stored file that also has Ordeal's own words and numbers, such as a history.
+    pub(super) fn note_file(&mut self, path: &Path) {
+        let is_word = |secret: &Secret| {
+            secret.value.iter().all(|byte| byte.is_ascii_alphabetic() || b"-_. ".contains(byte))
+        };
+        // The file's real reader reports an error.
+        let _ = secrets::for_each_chunk(path, |chunk| {
+            self.note_if(&String::from_utf8_lossy(chunk), |secret| {
+                !is_word(secret) && !secret.is_small_number()
+            });
+        });
+    }
+
     pub(super) fn text(&self, text: &str) -> String {
+        self.without_private(self.without_secrets(text))
+    }
+
+    /// Replaces known paths and values, and any home directory.
+    fn without_private(&self, text: String) -> String {
         let (aliases, home) = self.paths.iter().partition::<Vec<_>, _>(|(_, name)| name != "~");
         let replace_path = |text: String, (path, name): &(String, String)| {
             self.replace_paths(text, path, |_| Some((0, name)))
         };
-        let text = aliases.into_iter().fold(secrets::mask(text).into_owned(), replace_path);
+        let text = aliases.into_iter().fold(text, replace_path);
         let text = self.values.iter().fold(text, |text, value| match text.contains(value) {
             true => self.remove_value(&text, value),
             false => text,
@@ -96,12 +127,17 @@ impl Redactor {
 
     /// Also removes what the line presents as a credential.
     pub(super) fn log_line(&self, line: &str) -> String {
-        self.text(&secrets::mask_log_line(line))
+        self.without_private(without_credentials(&self.without_secrets(line), REMOVED))
     }
 
     /// Like [`Redactor::text`]. A line that changes loses the checksum at its end.
     pub(super) fn history_line(&self, line: &str) -> String {
-        secrets::change_history_line(line, |line| self.text(line))
+        let masked = secrets::mask_json(line, |secret, _| self.unmasked.contains(&secret.value));
+        let changed = self.without_private(masked.into_owned());
+        match changed.rsplit_once(CHECKSUM) {
+            Some((fields, _)) if changed != line => format!("{fields}}}"),
+            _ => changed,
+        }
     }
 
     /// Like [`Redactor::text`], but leaves the page's own scripts as they are.
@@ -111,6 +147,34 @@ impl Redactor {
             None => self.text(part),
         });
         parts.collect()
+    }
+
+    fn note_if(&mut self, text: &str, is_telling: impl Fn(&Secret) -> bool) {
+        secrets::mask_if(text, |secret| {
+            if is_telling(secret) {
+                self.unmasked.insert(secret.value.clone());
+            }
+            false
+        });
+    }
+
+    /// The stored result may also have shortened such a secret.
+    fn without_secrets(&self, text: &str) -> String {
+        let mut text = secrets::mask_if(text, |secret| self.unmasked.contains(&secret.value)).into_owned();
+        if !text.contains('…') {
+            return text;
+        }
+        for secret in self.unmasked.iter().filter_map(|value| str::from_utf8(value).ok()) {
+            for (start, end) in secret.char_indices().map(|(at, _)| secret.split_at(at)) {
+                if start.len() >= FRAGMENT_BYTES_MIN {
+                    text = text.replace(&format!("{start}…"), &format!("{REMOVED}…"));
+                }
+                if end.len() >= FRAGMENT_BYTES_MIN {
+                    text = text.replace(&format!("…{end}"), &format!("…{REMOVED}"));
+                }
+            }
+        }
+        text
     }
 
     fn remove_value(&self, text: &str, value: &str) -> String {

@@ -6,17 +6,18 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use ordeal_output::problem::ProblemKind;
-use ordeal_output::secrets;
 use ordeal_plan::Schedule;
 use ordeal_report::diagnosis::data_rows;
 use ordeal_report::page::html_filtered;
 use ordeal_report::{repeat, shrunk, unsynced};
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, named_incident};
+use ordeal_results::artifacts::{Diagnosis, IncidentKind, LogLine, Reproduction, RunDir, named_incident};
 use ordeal_results::verdict::reload;
+use ordeal_system::external::FILE_NAME;
 
 use super::bundle::{Bundle, REPRODUCE};
 use super::check::Trial;
+use super::logged::Logged;
 use super::redact::Redactor;
 use super::{Written, copy_lines, markdown};
 use crate::shrink::Rate;
@@ -56,10 +57,28 @@ impl<'a> RunExport<'a> {
         self.run != *self.original
     }
 
+    /// Shows the redactor all foreign text from which the run's verdict and its page are made.
+    fn note_unmasked(&self, redactor: &mut Redactor) {
+        for line in self.run.log_lines(Vec::new()).filter(LogLine::is_output) {
+            redactor.note_foreign(&line.text);
+        }
+        for diagnostic in self.run.read_diagnostics() {
+            redactor.note_foreign(&diagnostic.output);
+        }
+        for path in
+            [self.run.history(), self.run.events(), self.run.schedule(), self.run.path().join(FILE_NAME)]
+        {
+            redactor.note_file(&path);
+        }
+        for problem in &self.result.problems {
+            redactor.note_foreign(&problem.output.join("\n"));
+        }
+    }
+
     /// Fills an empty directory. `command` runs the schedule.
     pub(crate) fn write(self, out: &Path, command: &str, included: &[PathBuf]) -> anyhow::Result<Written> {
         let mut bundle = Bundle::of(self.run.path(), self.schedule.clone(), included)?;
-        let mut logged = secrets::Logged::default();
+        let mut logged = Logged::default();
         for line in self.run.named_log_lines(Vec::new(), &self.run.names()) {
             logged.add_line(&line.text);
         }
@@ -70,7 +89,8 @@ impl<'a> RunExport<'a> {
             self.original.path(),
             &self.original.recorded_path(),
         ];
-        let redactor = bundle.redactor(&dirs, "run");
+        let mut redactor = bundle.redactor(&dirs, "run");
+        self.note_unmasked(&mut redactor);
         bundle.write(out, SCHEDULE, command, &redactor)?;
         let set_up = Trial::of(out, &bundle)?.set_up(&bundle);
 

@@ -26,6 +26,7 @@ use ordeal_system::external::encode_request;
 use ordeal_system::op::{Client, Completion, Op};
 use ordeal_system::{ClientSetup, Routing, System};
 use ordeal_workload::by_hand::{Catalog, general_examples};
+use ordeal_workload::masking::masked;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -255,24 +256,24 @@ impl Sender {
         let (outcome, mut reply) = match &completion {
             Completion::Failed(error) => (Outcome::Fail, json!({"error": self.for_caller(error)})),
             Completion::Unknown(error) => (Outcome::Unknown, json!({"error": self.for_caller(error)})),
-            Completion::Ok(result) => (Outcome::Ok, json!({"value": result})),
-            Completion::Answered(answer, _) => (Outcome::Ok, json!({"value": op.result_of(answer)})),
+            Completion::Ok(result) => (Outcome::Ok, json!({"value": masked(result)})),
+            Completion::Answered(answer, _) => (Outcome::Ok, json!({"value": masked(&op.result_of(answer))})),
         };
         reply["type"] = json!(outcome);
         Ok(Exchange {
             version: 1,
             node: self.names.label(node),
             answered_by: answered_by.map(|other| self.names.label(other)),
-            request,
+            request: masked(&request),
             reply,
             outcome,
             time_ms,
-            client_log: mask(&read_from(&log_path, log_start)).into_owned(),
+            client_log: read_from(&log_path, log_start),
         })
     }
 
     fn for_caller(&self, text: &str) -> String {
-        self.names.in_own_text(&mask(text))
+        self.names.in_own_text(text)
     }
 }
 

@@ -126,8 +126,20 @@ pub(crate) struct Settings {
 pub(crate) struct Time(pub(crate) u64);
 
 impl Settings {
-    /// Marks the secrets among the arguments of the night's runs.
-    pub(crate) fn mark_secrets(&self) {
+    /// Masks the arguments of the night's runs, which get their secrets back when they start. A stored placeholder may be
+    /// another machine's, and becomes this one's if its value is known here.
+    pub(crate) fn mask_secrets(&mut self) {
+        self.change_arguments(|_, value| secrets::restore(value).into_owned());
+        self.mark_secrets();
+        self.change_arguments(|flag, value| match flag {
+            "--set" => secrets::mask_assignment(value),
+            "--upgrade-from" if value.contains('=') => secrets::mask_assignment(value),
+            "--node-arg" | "--setup" | "--run" | "--check" => secrets::mask_setting(value),
+            _ => value.to_owned(),
+        });
+    }
+
+    fn mark_secrets(&self) {
         let node_args = self.target.iter().filter_map(|arg| arg.strip_prefix("--node-arg="));
         secrets::mark(|marks| {
             marks.arguments(&self.target);
@@ -147,13 +159,25 @@ impl Settings {
         self.target.iter().map(String::as_str).filter(|arg| PARAMETER_FLAGS.contains(&flag_name(arg)))
     }
 
-    /// Brings back the secrets that a stored night lacks.
-    pub(super) fn restore_secrets(&mut self) {
+    /// Replaces the value of each flag with what `change` makes of the flag and the value.
+    fn change_arguments(&mut self, change: impl Fn(&str, &str) -> String) {
         let Config { canary, profiles, .. } = &mut self.config;
-        let lists =
-            profiles.iter_mut().map(|profile| &mut profile.args).chain(canary).chain([&mut self.target]);
-        for arg in lists.flatten().chain(&mut self.upgrade_from) {
-            *arg = secrets::restore(arg).into_owned();
+        for args in
+            profiles.iter_mut().map(|profile| &mut profile.args).chain(canary).chain([&mut self.target])
+        {
+            // The flag that awaits its value.
+            let mut open = String::new();
+            for arg in args {
+                let flag = std::mem::take(&mut open);
+                match arg.split_once('=') {
+                    _ if flag == "--node-arg" || !arg.starts_with("--") => *arg = change(&flag, arg),
+                    Some((flag, value)) => *arg = format!("{flag}={}", change(flag, value)),
+                    None => open.clone_from(arg),
+                }
+            }
+        }
+        if let Some(older) = &mut self.upgrade_from {
+            *older = change("--upgrade-from", older);
         }
     }
 }

@@ -41,4 +41,5 @@ mod speed;
 pub(crate) mod store;
 mod trend;
 mod triage;
+mod unfinished;
 mod usage;

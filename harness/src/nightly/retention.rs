@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use ordeal_crash::StoredTest;
-use ordeal_output::secrets;
 use ordeal_report::repeat::{self, NightLink};
 use ordeal_report::shrunk;
-use ordeal_results::artifacts::{RunDir, SHRUNK_RUN};
+use ordeal_results::artifacts::{RunDir, SHRUNK_RUN, withheld};
 use walkdir::os::unix::MetadataExt;
 use walkdir::{Metadata, WalkDir};
 
@@ -29,8 +28,6 @@ const SHRINK_FILES: [&str; 3] = ["shrunk", "reproduction.json", SHRUNK_RUN];
 /// Moves the directory of a run or a crash test into the store, and links its page to its night.
 pub(super) fn adopt(from: &Path, to: &Path, is_canary: bool) -> io::Result<()> {
     repeat::relocate(from, to).map_err(io::Error::other)?;
-    // A run that was killed has not done this itself.
-    secrets::mask_tree(from).map_err(io::Error::other)?;
     let mut manifest = format!("{}\n{MANIFEST}\n", to.file_name().unwrap_or_default().display());
     for (path, _) in walk(from) {
         manifest += &format!("{}\n", path.display());
@@ -41,7 +38,7 @@ pub(super) fn adopt(from: &Path, to: &Path, is_canary: bool) -> io::Result<()> {
     let test = Some(StoredTest::at(to)).filter(StoredTest::has_result);
     let page = test.and_then(|test| test.page().ok()).or_else(|| fs::read_to_string(to.join(REPORT)).ok());
     if let Some((page, address)) = page.zip(night_address(to)) {
-        secrets::write(to.join(REPORT), repeat::with_night(&page, Some(&NightLink { address, is_canary })))?;
+        fs::write(to.join(REPORT), repeat::with_night(&page, Some(&NightLink { address, is_canary })))?;
     }
     link_shrunk_run(to)
 }
@@ -49,8 +46,6 @@ pub(super) fn adopt(from: &Path, to: &Path, is_canary: bool) -> io::Result<()> {
 /// Moves what `shrink` has written in a copy of a kept run into that run, unless it has been deleted meanwhile.
 pub(super) fn adopt_shrunk_run(copy: &Path, kept: &Path) -> io::Result<()> {
     let Ok(mut manifest) = fs::read_to_string(kept.join(MANIFEST)) else { return Ok(()) };
-    // A `shrink` that was killed has not done this itself.
-    secrets::mask_tree(&copy.join(SHRUNK_RUN)).map_err(io::Error::other)?;
     for name in SHRINK_FILES.into_iter().filter(|name| copy.join(name).exists()) {
         let target = kept.join(name);
         // The user may have shrunk the run by hand.
@@ -153,7 +148,7 @@ fn link_shrunk_run(kept: &Path) -> io::Result<()> {
         return Ok(());
     };
     let night = NightLink { address: format!("../{address}"), is_canary: false };
-    secrets::write(path, repeat::with_night(&page, Some(&night)))
+    fs::write(path, repeat::with_night(&page, Some(&night)))
 }
 
 fn is_in_image(path: &Path) -> bool {
@@ -184,6 +179,7 @@ fn remove(dir: &Path, select: impl Fn(&Path) -> bool) -> u64 {
     if !entries.is_empty() {
         // Fails while anything is left in it.
         let _ = fs::remove_dir(dir);
+        withheld::forget(dir);
     }
     freed
 }

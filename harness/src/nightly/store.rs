@@ -23,9 +23,8 @@ use anyhow::{Context, bail, ensure};
 use ordeal_base::files;
 use ordeal_cluster::observe::memory::Memories;
 use ordeal_cluster::until;
-use ordeal_output::secrets;
 use ordeal_results::artifacts;
-use ordeal_results::artifacts::StoreError;
+use ordeal_results::artifacts::{StoreError, withheld};
 use serde::Deserialize;
 
 use super::config::is_plain_name;
@@ -116,6 +115,7 @@ impl Store {
             {
                 // The next night tries again.
                 let _ = fs::remove_dir_all(entry.path());
+                withheld::forget(&entry.path());
             }
         }
     }
@@ -202,9 +202,9 @@ pub(crate) fn read_records(dir: &Path) -> anyhow::Result<Vec<Record>> {
     Ok(records)
 }
 
-/// Replaces a file atomically, and masks its secrets.
+/// Replaces a file atomically.
 pub(super) fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    Ok(files::replace(path, secrets::mask(text).as_bytes(), files::ORDINARY).map_err(at(path))?)
+    Ok(files::replace(path, text.as_bytes(), files::ORDINARY).map_err(at(path))?)
 }
 
 pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> StoreError {
@@ -222,8 +222,7 @@ fn read_record(path: &Path) -> anyhow::Result<(Record, serde_json::Value)> {
     let is_supported = (1..=VERSION).any(|version| value["version"] == version);
     ensure!(is_supported, "its format version is {}, expected 1 to {VERSION}", value["version"]);
     let mut record = Record::deserialize(&value)?;
-    record.settings.restore_secrets();
-    record.settings.mark_secrets();
+    record.settings.mask_secrets();
     ensure!(path.file_stem() == Some(record.id.as_ref()), "the file name differs from the id in the file");
     ensure!(is_plain_name(&record.id), "the id is not a plain name");
     jiff::Timestamp::from_millisecond(record.started_ms)?;

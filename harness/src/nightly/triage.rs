@@ -42,7 +42,7 @@ impl Recipe {
         for arg in target {
             let is_same = |flag: String| {
                 if PARAMETER_FLAGS.contains(&flag_name(arg)) {
-                    secrets::restore(&flag) == *arg
+                    secrets::restore(&flag) == secrets::restore(arg)
                 } else {
                     flag_name(&flag) == flag_name(arg)
                 }

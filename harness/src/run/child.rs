@@ -16,7 +16,7 @@ use ordeal_lab::sandbox::command::this_program;
 use ordeal_lab::sandbox::exec::SELF;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::LOG_BYTES_MAX;
-use ordeal_results::artifacts::{RunResult, tail};
+use ordeal_results::artifacts::{RunResult, tail, withheld};
 
 const STDOUT: &str = "stdout.txt";
 pub(crate) const STDERR: &str = "stderr.txt";
@@ -64,6 +64,7 @@ impl Drop for Process {
         let _ = self.child.wait();
         // Dying nodes may still create files, which only waste space.
         let _ = fs::remove_dir_all(&self.dir);
+        withheld::forget(&self.dir);
     }
 }
 

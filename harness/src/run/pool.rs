@@ -13,7 +13,6 @@ use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use ordeal_lab::NetChoice;
 use ordeal_lab::procfs::Ticks;
-use ordeal_output::secrets;
 use ordeal_plan::Schedule;
 use ordeal_results::artifacts::RunResult;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -123,7 +122,7 @@ impl<'a> Pool<'a> {
         let dir = tempfile::tempdir()?;
         let path = dir.path().join("schedule");
         let mut command = child::command("run");
-        secrets::write(&path, schedule.to_string())?;
+        std::fs::write(&path, schedule.to_string())?;
         command.arg("--json").arg("--schedule").arg(path).args(self.replay.flags(schedule));
         command.args(self.net.to_possible_value().map(|net| format!("--net={}", net.get_name())));
         command.args(self.keep_up.iter().map(|dir| format!("--keep-up={}", dir.display())));

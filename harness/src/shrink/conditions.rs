@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ordeal_output::secrets;
 use ordeal_plan::{Schedule, Variation};
 
 use super::Rate;
@@ -57,7 +58,9 @@ pub(crate) fn simpler(schedule: &Schedule, usual: &UsualParameters) -> Vec<Candi
             && value != usual_value
         {
             let assignment = format!("{name}={usual_value}");
-            add(assignment.clone(), &|schedule| schedule.options.set[position].clone_from(&assignment));
+            add(secrets::mask_assignment(&assignment), &|schedule| {
+                schedule.options.set[position].clone_from(&assignment)
+            });
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use ordeal_base::node_id::NodeId;
 use ordeal_base::text::end;
-use ordeal_output::secrets;
+use ordeal_output::secrets::Foreign;
 use serde::{Deserialize, Serialize};
 
 /// Half of what is kept of any command's output, so a secret that was cut there is not in the rest.
@@ -34,16 +34,16 @@ pub struct NodeAccess {
 }
 
 impl Diagnostic {
-    pub fn new(node: NodeId, name: &str, output: &str, error: Option<&str>) -> Diagnostic {
+    pub fn new(node: NodeId, name: &str, output: &Foreign, error: Option<&str>) -> Diagnostic {
         // A secret must be whole to be found, so the masking comes before the cut.
-        let masked = secrets::mask(output);
+        let masked = output.masked();
         let kept = end(&masked, OUTPUT_BYTES_MAX);
         Diagnostic {
             node,
             name: name.to_owned(),
             output: kept.to_owned(),
             is_cut: kept.len() < masked.len(),
-            error: error.map(|error| secrets::mask(error).into_owned()),
+            error: error.map(str::to_owned),
         }
     }
 }

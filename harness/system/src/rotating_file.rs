@@ -1,12 +1,19 @@
 //! A log file of bounded size. When it is full, it replaces the file with the suffix `.old`, and a new one begins.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use ordeal_base::threads::Lock;
 
 /// The size at which a file is full.
 const BYTES_MAX: u64 = 8 << 20;
 const OLD_SUFFIX: &str = ".old";
+
+/// The logs that this process has opened.
+static LOGS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 #[derive(Debug)]
 pub struct RotatingFile {
@@ -20,6 +27,7 @@ pub struct RotatingFile {
 impl RotatingFile {
     /// Opens the file for appending.
     pub fn open(path: &Path) -> io::Result<RotatingFile> {
+        LOGS.locked().extend([path.to_owned(), with_suffix(path, OLD_SUFFIX)]);
         RotatingFile::open_beside(path, "")
     }
 
@@ -64,6 +72,11 @@ impl RotatingFile {
         self.bytes = 0;
         self.file.set_len(0)
     }
+}
+
+/// Returns the files of all logs that this process has written to.
+pub(crate) fn opened_logs() -> Vec<PathBuf> {
+    LOGS.locked().iter().cloned().collect()
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

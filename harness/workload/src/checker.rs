@@ -12,8 +12,11 @@ use ordeal_history::check::{Analysis, Checked, Pipeline};
 use ordeal_history::display::{Row, Status, Timeline};
 use ordeal_history::formats::{Format, Input, JsonValue, UntypedOperation};
 use ordeal_history::models::ModelKind;
+use ordeal_output::secrets;
 use ordeal_system::op::{Completion, Op};
 use serde_json::Value;
+
+use super::masking;
 
 /// Decides whether a correct system could have produced a history. Every [`ModelKind`] is one.
 pub trait Checker {
@@ -40,6 +43,8 @@ pub struct Recording {
     /// The limits of the check.
     pub budget: Budget,
     is_key_value: bool,
+    /// Whether the operations get back the secrets that the file lacks.
+    has_secrets: bool,
 }
 
 /// An operation of a history.
@@ -104,7 +109,7 @@ impl Recording {
         models: Vec<ConsistencyModel>,
         budget: Budget,
     ) -> Recording {
-        Recording { path, consistency_models: models, budget, is_key_value }
+        Recording { path, consistency_models: models, budget, is_key_value, has_secrets: false }
     }
 
     /// Reads the operations, in the order of their invocations.
@@ -112,7 +117,16 @@ impl Recording {
     /// # Errors
     /// If the file is unreadable or damaged before its last line.
     pub fn operations(&self) -> anyhow::Result<Vec<Operation>> {
-        read(&self.path).with_context(|| self.path.display().to_string())
+        let mut operations = read(&self.path).with_context(|| self.path.display().to_string())?;
+        if self.has_secrets {
+            for Operation { op, completion, .. } in &mut operations {
+                (op.key, op.value) = (masking::restored(&op.key), masking::restored(&op.value));
+                if let Completion::Ok(result) = completion {
+                    *result = masking::restored(result);
+                }
+            }
+        }
+        Ok(operations)
     }
 
     /// Returns the file as the input of a built-in model.
@@ -145,6 +159,16 @@ impl Recording {
             format!("none of {} `{kind}` operations succeeded (the first: {})", rows.len(), rows[0].result)
         }))
     }
+}
+
+/// Runs a checker that the user may have written. It sees the values that the clients saw, so its text is masked.
+pub fn check_with_secrets(checker: &dyn Checker, history: &Recording) -> anyhow::Result<Analysis> {
+    let history = Recording { has_secrets: true, ..history.clone() };
+    let mut analysis = checker.check(&history).map_err(secrets::mask_error)?;
+    for text in analysis.explanation.iter_mut().chain([&mut analysis.sentence]) {
+        *text = secrets::mask(text).into_owned();
+    }
+    Ok(analysis)
 }
 
 impl Checker for ModelKind {

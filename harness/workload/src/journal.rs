@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex};
 use ordeal_base::threads::Lock;
 use ordeal_history::models::OpResult;
 use ordeal_history::{Answer, ClientId, OpId, Outcome, Recorder};
-use ordeal_output::secrets;
 use ordeal_system::op::{Completion, Op};
 use serde_json::{Value, json};
+
+use super::masking::{self, Source};
 
 /// The text that is recorded of one error, or of the values of one key-value answer. JSON may take six times as much.
 const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -25,6 +26,8 @@ pub struct Journal {
     recorder: Arc<Recorder>,
     /// Held from reading the clock to writing a line, so that times ascend in the file.
     ordering_lock: Mutex<()>,
+    /// The author of the requests.
+    source: Source,
 }
 
 /// The sender of an operation.
@@ -38,8 +41,8 @@ pub(super) struct Sender<'a> {
 }
 
 impl Journal {
-    pub(super) fn new(recorder: Arc<Recorder>) -> Journal {
-        Journal { recorder, ordering_lock: Mutex::new(()) }
+    pub(super) fn new(recorder: Arc<Recorder>, source: Source) -> Journal {
+        Journal { recorder, ordering_lock: Mutex::new(()), source }
     }
 
     /// Records an invocation. Returns the id of a key-value call.
@@ -48,7 +51,8 @@ impl Journal {
             return self.line(sender, op, "invoke", &op.value.to_string(), None).map(|()| None);
         };
         let client = ClientId(u32::try_from(sender.process)?);
-        Ok(Some(self.recorder.invoke(client, op.key_str(), call.clone())?))
+        let key = masking::text(op.key_str(), self.source);
+        Ok(Some(self.recorder.invoke(client, &key, masking::call(call, self.source))?))
     }
 
     /// Records a completion. `raw` is the result as the system wrote it, in which large integers keep their digits.
@@ -63,16 +67,20 @@ impl Journal {
         if let Some(id) = id {
             let mut outcome = completion.outcome();
             match &mut outcome {
-                Outcome::Ok(answer, _) => shorten_answer(answer),
+                Outcome::Ok(answer, _) => {
+                    masking::answer(answer);
+                    shorten_answer(answer);
+                }
                 Outcome::Failed(error) | Outcome::Unknown(error) => *error = recorded_error(error),
             }
             return Ok(self.recorder.returned(id, outcome, sender.node)?);
         }
         match completion {
             Completion::Ok(result) => {
-                let mut text = raw.unwrap_or_else(|| result.to_string());
+                let text = raw.unwrap_or_else(|| result.to_string());
+                let mut text = masking::json(&text, Source::Foreign).into_owned();
                 if text.len() > RESULT_BYTES_MAX {
-                    text = with_short_strings(result).to_string();
+                    text = with_short_strings(&serde_json::from_str(&text)?).to_string();
                 }
                 self.line(sender, op, "ok", &op.result.store(text, &op.value), None)
             }
@@ -92,9 +100,9 @@ impl Journal {
     ) -> anyhow::Result<()> {
         let mut line = format!(r#"{{"process":{},"type":"{kind}","f":{},"#, sender.process, json!(op.f));
         if !op.key.is_null() {
-            write!(line, r#""key":{},"#, op.key)?;
+            write!(line, r#""key":{},"#, masking::json(&op.key.to_string(), self.source))?;
         }
-        write!(line, r#""value":{value},"#)?;
+        write!(line, r#""value":{},"#, masking::json(value, self.source))?;
         if let Some(error) = error {
             write!(line, r#""error":{},"#, json!(recorded_error(error)))?;
             line += if sender.is_error_expected { r#""excused?":true,"# } else { "" };
@@ -109,10 +117,8 @@ impl Journal {
     }
 }
 
-/// Masks the secrets first, since a part of one would not be recognized.
 fn recorded_error(error: &str) -> String {
-    let masked = secrets::mask(error);
-    abbreviation(&masked, TEXT_BYTES_MAX).unwrap_or_else(|| masked.into_owned())
+    abbreviation(error, TEXT_BYTES_MAX).unwrap_or_else(|| error.to_owned())
 }
 
 fn shorten_answer(answer: &mut Answer) {

@@ -30,6 +30,7 @@ mod lock;
 mod log;
 pub mod maelstrom;
 mod markers;
+pub mod masking;
 pub mod node_writes;
 mod objects;
 mod observers;
@@ -65,7 +66,7 @@ use ordeal_system::op::{Client, Completion, Op};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-pub use self::checker::{Checker, Operation, Recording};
+pub use self::checker::{Checker, Operation, Recording, check_with_secrets};
 pub use self::final_reads::final_reads;
 pub use self::key_workload::Draw;
 pub use self::keys::KeyPool;

@@ -123,7 +123,8 @@ pub fn trial(
         bail!(description);
     }
     ensure!(unread == 0, "{unread} final reads did not succeed");
-    let analysis = entry.workload().checker().check(&recording).context("check the history")?;
+    let analysis = super::checker::check_with_secrets(&*entry.workload().checker(), &recording)
+        .context("check the history")?;
     ensure!(analysis.verdict == Verdict::Valid, "without faults, the history is {}", analysis.sentence);
     Ok(completed)
 }

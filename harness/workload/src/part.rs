@@ -15,6 +15,7 @@ use ordeal_system::{ClientSetup, RoundRobin, Routing, System};
 
 use super::integers::Integers;
 use super::journal::Journal;
+use super::masking::Source;
 use super::registry::Entry;
 use super::{Context, Generator, Members, Setup};
 
@@ -63,9 +64,10 @@ impl Part {
         members: Members,
         recorder: Arc<Recorder>,
     ) -> Part {
+        let source = if matches!(entry, Entry::Builtin(_)) { Source::Own } else { Source::Foreign };
         Part {
             read_level: setup.settings.read_level.into(),
-            journal: Journal::new(recorder),
+            journal: Journal::new(recorder, source),
             integers: Integers::of(&entry),
             mix: setup.options.mix(&setup.settings),
             name: entry.workload().name().into(),

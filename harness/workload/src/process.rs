@@ -8,13 +8,14 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use ordeal_base::text::{printable, quote_tail};
+use ordeal_base::text::printable;
 use ordeal_history::check::Analysis;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::display::Status;
 use ordeal_history::formats::UntypedOperation;
 use ordeal_history::{Budget, Verdict};
 use ordeal_lab::clocks::Speed;
+use ordeal_output::secrets;
 use ordeal_system::external::child::{LineProcess, REPLY_TIMEOUT, copy};
 use ordeal_system::external::output::Output;
 use ordeal_system::external::{WorkloadPrograms, child, excerpt};
@@ -104,12 +105,14 @@ impl ProcessGenerator {
             bail!("{error}");
         }
         let description = match self.process.request_reply(request, Instant::now() + REPLY_TIMEOUT) {
-            Ok(line) => match serde_json::from_str(&line) {
-                Ok(reply) => match check_integers(&line) {
+            Ok(line) => match serde_json::from_str(line.unmasked()) {
+                Ok(reply) => match check_integers(line.unmasked()) {
                     Ok(()) => return Ok(reply),
-                    Err(problem) => format!("printed {}: {problem}", excerpt(&line)),
+                    Err(problem) => format!("printed {}: {}", line.excerpt(), secrets::mask(&problem)),
                 },
-                Err(error) => format!("printed {}: {}", excerpt(&line), printable(&error.to_string())),
+                Err(error) => {
+                    format!("printed {}: {}", line.excerpt(), printable(&secrets::mask(&error.to_string())))
+                }
             },
             Err(error) => match error.kind() {
                 io::ErrorKind::TimedOut => format!("did not reply within {REPLY_TIMEOUT:?}"),
@@ -122,7 +125,7 @@ impl ProcessGenerator {
     }
 
     fn describe(&self, description: &str) -> String {
-        format!("the generator {description}{}\n{GENERATOR_HINT}", quote_tail(&self.log.end()))
+        format!("the generator {description}{}\n{GENERATOR_HINT}", self.log.end().quoted_tail())
     }
 }
 
@@ -187,7 +190,7 @@ fn run_checker(
     };
     let status = child::wait(&mut command, &log, budget.time, &within_limit).context("was stopped")?;
     within_limit().context("was stopped")?;
-    let (mut bytes, tail) = (Vec::new(), quote_tail(&log.end()));
+    let (mut bytes, tail) = (Vec::new(), log.end().quoted_tail());
     output.rewind().and_then(|()| ordeal_history::text::reader(&output).read_to_end(&mut bytes))?;
     let text = String::from_utf8_lossy(&bytes);
     let reply = match serde_json::from_str::<Reply>(&text) {
@@ -195,7 +198,9 @@ fn run_checker(
         Ok(reply) if status.success() || reply.valid == false => reply,
         _ if !status.success() => bail!("failed with {status}{tail}"),
         Ok(_) => unreachable!("it has succeeded"),
-        Err(error) => bail!("printed {}: {}{tail}", excerpt(&text), printable(&error.to_string())),
+        Err(error) => {
+            bail!("printed {}: {}{tail}", excerpt(&text), printable(&secrets::mask(&error.to_string())))
+        }
     };
     let (verdict, default) = match reply.valid {
         Value::Bool(true) => (Verdict::Valid, "the checker found no violation"),
@@ -203,7 +208,8 @@ fn run_checker(
         valid if valid == "unknown" => (Verdict::Unknown, "the checker could not decide"),
         _ => bail!("printed {}: `valid` must be true, false or \"unknown\"", excerpt(&text)),
     };
-    let mut analysis = Analysis::new(verdict, if reply.reason.is_empty() { default } else { &reply.reason });
+    let reason = secrets::mask(&reply.reason);
+    let mut analysis = Analysis::new(verdict, if reason.is_empty() { default } else { &reason });
     analysis.counterexample = reply.operations;
     Ok(analysis)
 }

@@ -14,6 +14,7 @@ use ordeal_system::op::probe::{PROBE_KEY, probe_write};
 use ordeal_system::op::{Completion, Op, Value};
 use serde::{Deserialize, Serialize};
 
+use super::masking;
 use super::registry::Entry;
 use super::workers::Worker;
 use super::{Context, Generator, Members, Part, Setup, Workers};
@@ -140,7 +141,11 @@ impl From<&Op> for SavedOp {
     fn from(op: &Op) -> SavedOp {
         match op.call() {
             Some(call) => SavedOp::Call { key: op.key_str().to_owned(), call: call.clone() },
-            None => SavedOp::Other { f: op.f.clone(), key: op.key.clone(), value: op.value.clone() },
+            None => SavedOp::Other {
+                f: op.f.clone(),
+                key: masking::masked(&op.key),
+                value: masking::masked(&op.value),
+            },
         }
     }
 }
@@ -149,7 +154,9 @@ impl From<SavedOp> for Op {
     fn from(saved: SavedOp) -> Op {
         match saved {
             SavedOp::Call { key, call } => Op::of_call(&key, call),
-            SavedOp::Other { f, key, value } => Op::new(&f, value).on(key),
+            SavedOp::Other { f, key, value } => {
+                Op::new(&f, masking::restored(&value)).on(masking::restored(&key))
+            }
         }
     }
 }

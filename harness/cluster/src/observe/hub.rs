@@ -3,6 +3,7 @@
 //! A trap on a file-system call holds the calling thread until the trap is dropped or the call is released, so a
 //! fault hits exactly that point. So does one on a turn of a conversation, for which the network holds the bytes. Other events have already happened when they arrive.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
@@ -422,7 +423,11 @@ impl State {
         let node_state = self.nodes.get(&node).filter(|node| node.is_running)?;
         let (phase, leads, is_starting) = (node_state.phase, node_state.leads, node_state.is_starting(at_ns));
         let mut class = String::with_capacity(16 + texts[1].len());
-        write!(class, "{kind} {}", texts[1]).expect("a string takes any text");
+        let subject = match kind {
+            Kind::Call(..) => secrets::path_class(texts[0]).map_or(texts[1].into(), Cow::Owned),
+            _ => Cow::Borrowed(texts[1]),
+        };
+        write!(class, "{kind} {subject}").expect("a string takes any text");
         let class = class.trim_end();
         let seen = Seen { node, kind, class, texts, is_starting, leads };
         if !matches!(kind, Kind::Call(Side::After | Side::Unsynced, _)) {

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 
 use ordeal_base::node_id::NodeId;
+use ordeal_output::secrets;
 use serde::Serialize;
 
 use super::{Kind, Seen};
@@ -44,8 +45,9 @@ impl Journal {
             return;
         }
         self.written_ns.insert(seen.class.to_owned(), at_ns);
-        let text = seen.texts[0];
-        let text = text.char_indices().nth(TEXT_CHARS_MAX).map_or(text, |(end, _)| &text[..end]);
+        let is_foreign = matches!(seen.kind, Kind::Log | Kind::Call(..));
+        let text = secrets::mask_if(seen.texts[0], |_| is_foreign);
+        let text = text.char_indices().nth(TEXT_CHARS_MAX).map_or(&*text, |(end, _)| &text[..end]);
         self.write(&Line { at_ns, node: seen.node, class: seen.class, n, text });
     }
 

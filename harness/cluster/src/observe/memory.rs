@@ -8,7 +8,6 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use ordeal_base::files;
-use ordeal_output::secrets;
 use serde::{Deserialize, Serialize};
 
 const VERSION: u32 = 1;
@@ -160,7 +159,7 @@ impl Memories {
         let mut memories = Memories::read(path)?;
         change(&mut memories);
         let text = serde_json::to_vec(&memories)?;
-        files::replace(path, &secrets::mask_bytes(&text), files::PRIVATE).with_context(failed)
+        files::replace(path, &text, files::PRIVATE).with_context(failed)
     }
 
     /// Merges the memory of another shard. Shards may share their past, so each count becomes the larger of the

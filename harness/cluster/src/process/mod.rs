@@ -23,12 +23,13 @@ use ordeal_base::text::{printable, quote_tail};
 use ordeal_base::threads::Lock;
 use ordeal_lab::router::{Router, Supervisor};
 use ordeal_lab::tracer::{Tracer, has_exited};
+use ordeal_output::secrets;
 use ordeal_system::{FatalSignal, System};
 
 pub(super) use self::life::ExitAllowance;
 use self::life::{Incarnation, Life};
 use super::crash::{Crash, Source};
-use super::log::NodeLog;
+use super::log::{self, NodeLog};
 use super::log_files::LogFiles;
 use super::proof::{self, Threads};
 use super::tree::ProcessTree;
@@ -41,8 +42,6 @@ const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
 const TRAP_INTERVAL: Duration = Duration::from_millis(2);
 /// How often log files are read, which is the precision of their stamps.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
-/// Longer lines of output are split.
-const LINE_BYTES_MAX: u64 = 64 * 1024;
 /// How long a process may take to exit after a SIGKILL or after closing its stdout.
 const END_TIME_MAX: Duration = Duration::from_secs(4);
 /// How long a process may take to stop or continue. A thread finishes its disk write first.
@@ -546,7 +545,11 @@ impl Process {
         self.thread("log", move || {
             let mut pipe = BufReader::new(pipe);
             let mut line = Vec::new();
-            while pipe.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|count| count > 0)
+            while pipe
+                .by_ref()
+                .take(log::LINE_BYTES_MAX as u64)
+                .read_until(b'\n', &mut line)
+                .is_ok_and(|count| count > 0)
             {
                 this.take_line(&line);
                 if let Some(lines) = &lines {
@@ -580,7 +583,10 @@ impl Process {
         // Keep reading even if the log cannot be written, or the node would block.
         let _ = self.log.locked().add(line);
         let text = String::from_utf8_lossy(line);
-        self.hub.log(self.node, text.trim_end());
+        // An observation could not be masked afterwards.
+        if !self.system.external().is_some_and(|system| system.awaits_captures()) {
+            self.hub.log(self.node, text.trim_end());
+        }
         self.check_crash_patterns(text.trim_end());
     }
 
@@ -588,8 +594,10 @@ impl Process {
         if self.system.is_corruption_line(line) {
             let mut life = self.life.locked();
             if std::mem::take(&mut life.has_intact_files) {
-                let cause =
-                    format!("reports corruption, although no fault damaged its files: {}", printable(line));
+                let cause = format!(
+                    "reports corruption, although no fault damaged its files: {}",
+                    printable(&secrets::mask(line))
+                );
                 life.crashes.push(Crash::from_line(self.node, cause, Source::CorruptionLine));
             }
         }
@@ -597,7 +605,7 @@ impl Process {
             let mut life = self.life.locked();
             let is_stopping = life.current.requested_signal == Some(Signal::SIGTERM);
             if !life.is_exit_allowed() && !is_stopping && life.current.crash.is_none() {
-                let cause = format!("its log matches a crash pattern: {}", printable(line));
+                let cause = format!("its log matches a crash pattern: {}", printable(&secrets::mask(line)));
                 life.crash(self.node, &cause).source = Source::CrashLine;
             }
         }

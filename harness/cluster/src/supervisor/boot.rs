@@ -277,7 +277,7 @@ impl<'a> Boot<'a> {
         let Some(job) = self.jobs.get_mut(&node) else { return Ok(None) };
         let label = self.system.label(node);
         let status = job.process.status();
-        let output = || job.output.end();
+        let output = || job.output.end().masked();
         let Some(status) = status else {
             if self.reached[&node] == Condition::Started && self.system.check_ready(node, output).is_ok() {
                 self.reached.insert(node, Condition::Ready);

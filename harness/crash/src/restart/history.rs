@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use ordeal_history::{Answer, Call, Header, OpId, Operation, Outcome, Recorder};
 use ordeal_system::op::Op;
+use ordeal_workload::masking;
 use serde_json::Value;
 
 pub(crate) const HISTORY: &str = "history.jsonl";
@@ -35,6 +36,7 @@ impl History {
     pub fn read(path: &Path, is_key_value: bool) -> anyhow::Result<History> {
         let history = if is_key_value { History::of_calls(path) } else { History::of_lines(path) };
         let mut history = history.with_context(|| path.display().to_string())?;
+        masking::note_recorded(&std::fs::read_to_string(path)?);
         history.acknowledged_ns.sort_unstable();
         Ok(history)
     }

@@ -208,8 +208,7 @@ impl EventLoop {
     pub(super) fn unfinished_line(&self, node: NodeId) -> Option<Origin> {
         let index = self.index(node);
         let line = &self.nodes[index].pipes.as_ref()?.stdout.unfinished;
-        (!line.is_empty())
-            .then(|| Origin::new(&self.config.nodes[index].1, self.nodes[index].lines + 1, line))
+        (!line.is_empty()).then(|| self.origin_at(index, self.nodes[index].lines + 1, line))
     }
 
     pub(super) fn counts(&mut self) -> io::Result<NetworkCounts> {
@@ -271,7 +270,9 @@ impl EventLoop {
             pipes.supervisor.stderr(&lines);
             if self.config.log_stderr {
                 let name = &self.config.nodes[index].1;
-                String::from_utf8_lossy(&lines).lines().for_each(|line| echo(&format!("{name}: {line}")));
+                for line in (self.config.mask)(&String::from_utf8_lossy(&lines)).lines() {
+                    echo(&format!("{name}: {line}"));
+                }
             }
             self.readable.insert(index);
         }
@@ -429,7 +430,7 @@ impl EventLoop {
         self.counts_of(&message).send_count += 1;
         self.charge(&message);
         if self.config.log_sent {
-            echo(&format!("sent {}", message.line.trim_end()));
+            echo(&format!("sent {}", (self.config.mask)(message.line.trim_end())));
         }
         message
     }
@@ -518,13 +519,14 @@ impl EventLoop {
         if [DELIVERED, DUPLICATED].contains(&outcome) {
             self.counts_of(message).recv_count += 1;
             if self.config.log_received {
-                echo(&format!("received {}", message.line.trim_end()));
+                echo(&format!("received {}", (self.config.mask)(message.line.trim_end())));
             }
         }
         let Some(journal) = &mut self.journal else { return };
         let [from, to] = [message.from, message.to].map(|address| address.name(&self.config));
         let (sent_ns, ended_ns) = (journal.ns(message.sent), journal.ns(self.now));
-        let record = Record { sent_ns, ended_ns, from: &from, to: &to, outcome, body: message.body() };
+        let body = (self.config.mask)(message.body());
+        let record = Record { sent_ns, ended_ns, from: &from, to: &to, outcome, body: &body };
         if let Err(error) = journal.write(&record) {
             self.fail(format!("write the log of messages: {error}\nhint: check the free space of the disk"));
         }
@@ -563,7 +565,12 @@ impl EventLoop {
     }
 
     fn origin(&self, index: usize, line: &[u8]) -> Origin {
-        Origin::new(&self.config.nodes[index].1, self.nodes[index].lines, line)
+        self.origin_at(index, self.nodes[index].lines, line)
+    }
+
+    fn origin_at(&self, index: usize, number: u64, line: &[u8]) -> Origin {
+        let line = String::from_utf8_lossy(line);
+        Origin::new(&self.config.nodes[index].1, number, (self.config.mask)(&line).as_bytes())
     }
 
     fn fail(&self, error: String) {

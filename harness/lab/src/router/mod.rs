@@ -14,6 +14,7 @@ mod links;
 mod pipes;
 mod services;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -55,6 +56,8 @@ pub struct RouterConfig {
     pub log_sent: bool,
     pub log_received: bool,
     pub log_stderr: bool,
+    /// Removes the secrets from what a node has sent, before that is logged or quoted.
+    pub mask: fn(&str) -> Cow<'_, str>,
 }
 
 /// A handle to the event loop, which ends when this is dropped.

@@ -46,7 +46,7 @@ impl Problem {
     /// Creates a problem whose symptom is its message without the variable words. An error of another program comes
     /// with that program's output in its text.
     pub fn new(kind: ProblemKind, text: impl Into<String>) -> Problem {
-        let text = secrets::mask(&text.into()).into_owned();
+        let text = text.into();
         let (message, output) = split_quote(&text);
         let definition = kind.definition();
         Problem {
@@ -88,7 +88,7 @@ impl Problem {
 
     /// Adds the last lines of a program's output.
     pub fn quoting(mut self, output: &str) -> Problem {
-        let quote = quote_tail(&secrets::mask(output));
+        let quote = quote_tail(output);
         self.output.extend(split_quote(&quote).1.into_iter().map(str::to_owned));
         self.text += &quote;
         self
@@ -115,10 +115,11 @@ impl Problem {
         self.output = output;
         let evidence = if self.kind == ProblemKind::Anomaly { &[][..] } else { &self.output };
         self.text = evidence.iter().fold(self.message.clone(), |text, line| format!("{text}\n  | {line}"));
-        let last = evidence.last().map(|line| mask::template(&secrets::mask(line))).unwrap_or_default();
-        let symptom = format!("{}: {last}", self.name);
+        let last = evidence.last().map_or("", String::as_str);
+        let symptom = format!("{}: {}", self.name, mask::template(last));
         if self.kind != ProblemKind::Crash {
-            return self.with_symptom(&symptom);
+            let new_symptom = format!("{}: {}", self.name, mask::template(&secrets::as_numbers(last)));
+            return self.with_symptom(&symptom).with_new_symptom(&new_symptom);
         }
         let lines = Vec::from_iter(self.output.iter().map(String::as_str));
         let reason = match fatal_line::find(&lines, Ending::of(&self.message)) {

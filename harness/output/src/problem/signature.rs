@@ -1,7 +1,7 @@
 //! Signatures, by which a night groups the problems of its runs.
 //!
-//! A signature names the symptom and leaves out what varies between runs: nodes, keys, numbers, paths, the
-//! workload and the faults. It also leaves out line numbers, so that it survives edits to the system under
+//! A signature names the symptom and leaves out what varies between runs: nodes, keys, numbers, paths, secrets,
+//! the workload and the faults. It also leaves out line numbers, so that it survives edits to the system under
 //! test. Configuration files refer to signatures, so one that changes keeps its old form as an alias.
 
 use ordeal_base::text::{head, one_line};
@@ -9,7 +9,6 @@ use regex_lite::Regex;
 
 use super::fatal_line::{self, Ending};
 use crate::exit::Cause;
-use crate::secrets;
 
 /// Ends the signature of a violation that lost data. The other effects have anomalies of their own names.
 const LOST: &str = ", lost for good";
@@ -25,7 +24,7 @@ pub fn signature(cause: Cause, symptom: &str) -> String {
         Cause::OwnBug => "internal error",
         _ => "set-up error",
     };
-    head(&one_line(&format!("{class}: {}", secrets::mask(symptom))), SIGNATURE_CHARS_MAX)
+    head(&one_line(&format!("{class}: {symptom}")), SIGNATURE_CHARS_MAX)
 }
 
 /// Returns a signature without its class.
@@ -92,7 +91,6 @@ pub fn normalize(text: &str) -> String {
     let is_variable = |word: &str| {
         word.contains(|c: char| c.is_ascii_digit()) || word.starts_with('/') || word.starts_with('"')
     };
-    let text = secrets::mask(text);
     let words = text.lines().next().unwrap_or_default().split_whitespace();
     let mut words: Vec<&str> = words.map(|word| if is_variable(word) { "#" } else { word }).collect();
     words.dedup();

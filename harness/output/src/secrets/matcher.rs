@@ -1,108 +1,164 @@
-//! Finds secrets in bytes, in each form that they take on the way into a file: escaped, encoded or cut short.
+//! Finds secrets in bytes: as they are, with any of their characters escaped, and within Base64.
+//!
+//! No encoder escapes an ASCII letter or a digit. So the longest run of those is a secret's *anchor*. One automaton finds
+//! all anchors, and the rest of the secret is then compared with the bytes on both sides.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::ops::Range;
 
-use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
+use aho_corasick::AhoCorasick;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use ordeal_history::display::printable;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-use super::registry::{Lifetime, Secret};
-use super::{placeholder, rules, vault};
-use crate::escape::{Escaped, markdown};
+use super::{placeholder, spellings};
 
-/// A shorter secret may be part of an id or a checksum by chance, so it counts only as a whole word.
-const SUBSTRING_BYTES_MIN: usize = 8;
-/// The lengths of what is left of a secret beside the `…` of a shortened text. No such text is longer.
-const FRAGMENT_BYTES: Range<usize> = 6..400;
-const URL_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// A longer secret may be missed where a file or a line is read in parts.
+pub const SECRET_BYTES_MAX: usize = 64 << 10;
+/// A shorter word or number is often part of another by chance.
+const DISTINCT_BYTES_MIN: usize = 8;
 
-/// The escapes of Ordeal's own files and of most logs: JSON, also inside a page; HTML; Markdown; a shell; a terminal.
-const ESCAPES: [fn(&str) -> String; 7] = [
-    json,
-    |text| json(text).replace('<', "\\u003c"),
-    |text| Escaped(text).to_string(),
-    // Most escapers of HTML, maud among them, leave apostrophes alone.
-    |text| Escaped(text).to_string().replace("&#39;", "'"),
-    markdown,
-    |text| text.replace('\'', r"'\''"),
-    printable,
-];
-
-/// The meaning of the placeholder of an escaped secret.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Precision {
-    /// The secret itself, which is right for a reader that restores it after decoding the file.
-    Value,
-    /// The bytes that it replaces.
-    Exact,
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret {
+    /// The variable with which a reader supplies it.
+    pub name: String,
+    pub value: Vec<u8>,
 }
 
 pub(super) struct Matcher {
     secrets: Vec<Secret>,
-    automaton: AhoCorasick,
-    /// For each pattern, the index of its secret.
-    owners: Vec<usize>,
+    anchors: AhoCorasick,
+    /// One for each anchor.
+    forms: Vec<Form>,
+    spellings: HashMap<char, Vec<String>>,
+}
+
+/// The text around the anchor of a secret or of its encoding.
+struct Form {
+    secret: usize,
+    before: String,
+    after: String,
+}
+
+impl Secret {
+    /// Returns whether it is a number that a count or a sum could reach.
+    pub fn is_small_number(&self) -> bool {
+        self.value.len() < DISTINCT_BYTES_MIN && self.value.iter().all(u8::is_ascii_digit)
+    }
+
+    fn is_short_word(&self) -> bool {
+        self.value.len() < DISTINCT_BYTES_MIN && self.value.iter().all(u8::is_ascii_alphabetic)
+    }
 }
 
 impl Matcher {
     pub(super) fn new(secrets: Vec<Secret>) -> Matcher {
-        // Of equal patterns the first wins, and a secret may be another's encoding.
-        let mut patterns = Vec::from_iter(secrets.iter().map(|secret| secret.value.clone()));
-        let mut owners = Vec::from_iter(0..secrets.len());
-        for (index, secret) in secrets.iter().enumerate() {
-            patterns.extend(forms(&secret.value));
-            owners.resize(patterns.len(), index);
+        let mut anchors = Vec::new();
+        let mut forms = Vec::new();
+        let mut spellings = HashMap::new();
+        for (secret, Secret { value, .. }) in secrets.iter().enumerate() {
+            let mut add = |anchor: &[u8], before: &str, after: &str| {
+                anchors.push(anchor.to_vec());
+                forms.push(Form { secret, before: before.to_owned(), after: after.to_owned() });
+            };
+            let mut texts = Vec::new();
+            match String::from_utf8(value.clone()) {
+                Ok(text) => texts.push(text),
+                Err(_) => add(value, "", ""),
+            }
+            if value.len() >= DISTINCT_BYTES_MIN {
+                texts.extend((0..3).map(|offset| base64_within(value, offset)));
+            }
+            for text in texts {
+                for letter in text.chars() {
+                    spellings.entry(letter).or_insert_with(|| spellings::of(letter));
+                }
+                let runs = text.split(|letter: char| !letter.is_ascii_alphanumeric());
+                if let Some(run) = runs.filter(|run| !run.is_empty()).max_by_key(|run| run.len()) {
+                    let (before, after) = text.split_once(run).expect("it is a part of the text");
+                    add(run.as_bytes(), before, after);
+                } else if let Some(first) = text.chars().next() {
+                    for spelling in &spellings[&first] {
+                        add(spelling.as_bytes(), "", &text[first.len_utf8()..]);
+                    }
+                }
+            }
         }
-        let automaton = AhoCorasick::builder()
-            .match_kind(MatchKind::LeftmostLongest)
-            .kind(Some(AhoCorasickKind::ContiguousNFA))
-            .build(patterns)
-            .expect("the sizes of the inputs are limited");
-        Matcher { secrets, automaton, owners }
+        let anchors = AhoCorasick::new(anchors).expect("the sizes of the inputs are limited");
+        Matcher { secrets, anchors, forms, spellings }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.secrets.is_empty()
     }
 
-    pub(super) fn longest(&self) -> usize {
-        self.automaton.max_pattern_len()
-    }
-
-    /// Returns the position of each occurrence, and its secret.
+    /// Returns the position of each occurrence, in order, and its secret. Occurrences that overlap become one.
     pub(super) fn find(&self, bytes: &[u8]) -> Vec<(Range<usize>, &Secret)> {
         if self.is_empty() {
             return Vec::new();
         }
-        let matches = self.automaton.find_iter(bytes);
-        let mut found =
-            Vec::from_iter(matches.map(|it| (it.range(), &self.secrets[self.owners[it.pattern()]])));
-        found.retain(|(range, _)| stands_alone(bytes, range));
-        if !found.is_empty() {
-            // Masking twice changes nothing, even if a secret is part of its own name.
-            let masked = Vec::from_iter(placeholder::find(bytes).map(|placeholder| placeholder.range));
-            found.retain(|(range, _)| {
-                let next = masked.partition_point(|other| other.end <= range.start);
-                masked.get(next).is_none_or(|other| other.start >= range.end)
-            });
+        let mut found = Vec::new();
+        for anchor in self.anchors.find_overlapping_iter(bytes) {
+            let form = &self.forms[anchor.pattern()];
+            let secret = &self.secrets[form.secret];
+            if let Some(range) = self.extend(bytes, anchor.range(), form)
+                && (!(secret.is_short_word() || secret.is_small_number()) || stands_alone(bytes, &range))
+            {
+                found.push((range, secret));
+            }
         }
+        if found.is_empty() {
+            return found;
+        }
+        // Masking twice changes nothing, even if a secret is part of its own name.
+        let masked = Vec::from_iter(placeholder::find(bytes).map(|placeholder| placeholder.range));
+        found.retain(|(range, _)| {
+            let next = masked.partition_point(|other| other.end <= range.start);
+            masked.get(next).is_none_or(|other| other.start >= range.end)
+        });
+        found.sort_by_key(|(range, _)| (range.start, std::cmp::Reverse(range.end)));
+        found.dedup_by(|(later, _), (earlier, _)| {
+            let overlaps = later.start < earlier.end;
+            if overlaps {
+                earlier.end = earlier.end.max(later.end);
+            }
+            overlaps
+        });
         found
     }
 
-    pub(super) fn replace<'a>(&self, bytes: &'a [u8], precision: Precision) -> Cow<'a, [u8]> {
-        let replacements = self.find(bytes).into_iter().map(|(range, secret)| {
-            let value = if precision == Precision::Exact { &bytes[range.clone()] } else { &secret.value };
-            let id = vault::id(value);
-            if precision == Precision::Exact || secret.lifetime == Lifetime::Kept {
-                vault::keep(&id, value);
+    /// Returns the position of the whole form, if the bytes around an anchor spell the rest of it.
+    fn extend(&self, bytes: &[u8], anchor: Range<usize>, form: &Form) -> Option<Range<usize>> {
+        let follows = |gap: usize, text: &str| bytes[anchor.end + gap..].starts_with(text.as_bytes());
+        let precedes = |gap: usize, text: &str| bytes[..anchor.start - gap].ends_with(text.as_bytes());
+        let after = self.spelled_length(&form.after, form.after.chars(), follows)?;
+        let before = self.spelled_length(&form.before, form.before.chars().rev(), precedes)?;
+        Some(anchor.start - before..anchor.end + after)
+    }
+
+    /// Returns the bytes that spell `text`, whose `letters` lead away from an anchor. `fits` looks for some text at a
+    /// distance from the anchor.
+    fn spelled_length(
+        &self,
+        text: &str,
+        letters: impl Iterator<Item = char>,
+        fits: impl Fn(usize, &str) -> bool,
+    ) -> Option<usize> {
+        if fits(0, text) {
+            return Some(text.len());
+        }
+        // One spelling may begin another, as `%` begins `%25`.
+        let mut lengths = vec![0];
+        for letter in letters {
+            for length in std::mem::take(&mut lengths) {
+                let fitting = self.spellings[&letter].iter().filter(|spelling| fits(length, spelling));
+                lengths.extend(fitting.map(|spelling| length + spelling.len()));
             }
-            (range, placeholder::text(&secret.name, &id).into_bytes())
-        });
-        splice(bytes, replacements)
+            lengths.sort_unstable();
+            lengths.dedup();
+            lengths.last()?;
+        }
+        lengths.pop()
     }
 }
 
@@ -127,47 +183,6 @@ pub(super) fn splice(
     Cow::Owned(spliced)
 }
 
-fn forms(value: &[u8]) -> BTreeSet<Vec<u8>> {
-    let mut forms = BTreeSet::from([percent_encode(value, URL_ESCAPED).to_string()]);
-    if value.len() >= SUBSTRING_BYTES_MIN {
-        forms.extend((0..3).map(|offset| base64_within(value, offset)));
-    }
-    if let Ok(text) = str::from_utf8(value) {
-        // A command in a page is escaped twice.
-        for once in ESCAPES.map(|escape| escape(text)) {
-            forms.extend(ESCAPES.map(|escape| escape(&once)));
-            forms.insert(once);
-        }
-        let is_plain = ESCAPES.iter().all(|escape| escape(text) == text);
-        for fragment in fragments(text) {
-            if !is_plain {
-                forms.extend(ESCAPES.map(|escape| escape(&fragment)));
-            }
-            forms.insert(fragment);
-        }
-    }
-    forms.into_iter().map(String::into_bytes).collect()
-}
-
-/// Returns what can be left of a text beside the `…` where Ordeal has shortened it.
-fn fragments(text: &str) -> Vec<String> {
-    let mut fragments = Vec::new();
-    // The lines of a key are secrets of their own.
-    if text.contains('\n') {
-        return fragments;
-    }
-    for (at, _) in text.char_indices().skip(1) {
-        let (start, end) = text.split_at(at);
-        if FRAGMENT_BYTES.contains(&start.len()) {
-            fragments.push(format!("{start}…"));
-        }
-        if FRAGMENT_BYTES.contains(&end.len()) {
-            fragments.push(format!("…{end}"));
-        }
-    }
-    fragments
-}
-
 /// Returns the characters that depend on `value` alone if `offset` other bytes come before it, as `user:` does in
 /// HTTP's basic authentication.
 fn base64_within(value: &[u8], offset: usize) -> String {
@@ -175,76 +190,12 @@ fn base64_within(value: &[u8], offset: usize) -> String {
     STANDARD_NO_PAD.encode(&padded)[(offset * 8).div_ceil(6)..padded.len() * 8 / 6].to_owned()
 }
 
-fn json(text: &str) -> String {
-    let quoted = serde_json::Value::from(text).to_string();
-    quoted[1..quoted.len() - 1].to_owned()
-}
-
-/// Returns whether a match is the secret, rather than part of a longer word or one of the numbers in a result.
+/// Returns whether a match is a whole word, or follows an escape, a colour or a flag such as `-p`.
 fn stands_alone(bytes: &[u8], range: &Range<usize>) -> bool {
-    let before = &bytes[..range.start];
-    let next = bytes.get(range.end);
-    // The letter of an escape, as in `\n`, ends a word too.
-    let follows_word =
-        before.last().is_some_and(u8::is_ascii_alphanumeric) && !before[..before.len() - 1].ends_with(b"\\");
-    let is_whole = !follows_word && !next.is_some_and(u8::is_ascii_alphanumeric);
-    if str::from_utf8(&bytes[range.clone()]).is_ok_and(rules::is_number) {
-        return is_whole && (before.last().is_none_or(|byte| b"=\"'".contains(byte)) || next == Some(&b'@'));
-    }
-    is_whole || range.len() >= SUBSTRING_BYTES_MIN
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn masked(values: &[&str], text: &str) -> String {
-        let secret = |value: &&str| Secret {
-            name: "A".to_owned(),
-            value: (*value).into(),
-            lifetime: Lifetime::Process,
-        };
-        let matcher = Matcher::new(values.iter().map(secret).collect());
-        let found = matcher.find(text.as_bytes()).into_iter().map(|(range, _)| (range, b"X".to_vec()));
-        String::from_utf8(splice(text.as_bytes(), found).into_owned()).unwrap()
-    }
-
-    #[test]
-    fn a_secret_is_found_in_each_form() {
-        let secret = "a<b\"c'd e_f";
-        for form in [
-            secret,
-            r#"a<b\"c'd e_f"#,
-            r#"a\u003cb\"c'd e_f"#,
-            "a&lt;b&quot;c&#39;d e_f",
-            r"a&lt;b&quot;c&#39;\&#39;&#39;d e_f",
-            r#"a\<b"c'd e\_f"#,
-            "a%3Cb%22c%27d%20e_f",
-            "a<b\"c'd…",
-            "…c'd e_f",
-            "…c&#39;d e_f",
-        ] {
-            assert_eq!(masked(&[secret], &format!("-p{form}!")), "-pX!", "{form}");
-        }
-        for user in ["a:", "ab:", "abc:"] {
-            let header = STANDARD_NO_PAD.encode(format!("{user}{secret}"));
-            assert!(masked(&[secret], &header).len() <= 8, "{header}");
-        }
-    }
-
-    #[test]
-    fn short_secrets_and_numbers_leave_other_values_alone() {
-        let line = r#"{"crc":"001a2b00","at_ns":482913,"set":["pin=482913"],"log":"\n1a2b a://b:482913@c"}"#;
-        let expected = r#"{"crc":"001a2b00","at_ns":482913,"set":["pin=X"],"log":"\nX a://b:X@c"}"#;
-        assert_eq!(masked(&["1a2b", "482913"], line), expected);
-    }
-
-    #[test]
-    fn a_placeholder_is_not_masked_again() {
-        let placeholder = placeholder::text("DB_PASSWORD", "000000000001");
-        assert_eq!(
-            masked(&["DB_PASSWORD"], &format!("{placeholder} DB_PASSWORD")),
-            format!("{placeholder} X")
-        );
-    }
+    let begins = match bytes[..range.start] {
+        [.., b'\\', _] | [.., b'%', _, _] | [.., b'\\', b'u', _, _, _, _] => true,
+        [.., b'0'..=b'9' | b'[', b'm'] | [.., b' ', b'-', b'a'..=b'z'] | [] => true,
+        [.., last] => !last.is_ascii_alphanumeric(),
+    };
+    begins && !bytes.get(range.end).is_some_and(u8::is_ascii_alphanumeric)
 }

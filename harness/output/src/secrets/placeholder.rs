@@ -8,7 +8,7 @@ use std::ops::Range;
 const PREFIX: &str = "ORDEAL_SECRET_";
 pub(super) const ID_DIGITS: usize = 12;
 const NAME_CHARS_MAX: usize = 64;
-pub(super) const BYTES_MAX: usize = PREFIX.len() + NAME_CHARS_MAX + 1 + ID_DIGITS;
+const BYTES_MAX: usize = PREFIX.len() + NAME_CHARS_MAX + 1 + ID_DIGITS;
 
 /// A placeholder in a text.
 pub(super) struct Found<'a> {
@@ -28,10 +28,6 @@ pub(super) fn variable_name(name: &str) -> String {
     let name =
         String::from_iter(letters.map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '_' }));
     if name.is_empty() { "value".to_owned() } else { name }
-}
-
-pub(super) fn is_in(text: &str) -> bool {
-    text.contains(PREFIX)
 }
 
 pub(super) fn find(bytes: &[u8]) -> impl Iterator<Item = Found<'_>> {

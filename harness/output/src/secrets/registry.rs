@@ -1,112 +1,69 @@
 //! The secrets that a process knows.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::matcher::Matcher;
-use super::placeholder::{self, Found};
+use super::placeholder::Found;
 use super::sources::Marks;
-use super::{rules, vault};
-
-#[derive(Debug, Clone)]
-pub(super) struct Secret {
-    /// The variable with which a reader supplies it.
-    pub(super) name: String,
-    pub(super) value: Vec<u8>,
-    pub(super) lifetime: Lifetime,
-}
-
-/// Whether the vault gets a secret whenever it is masked. It always gets what an exact copy needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lifetime {
-    /// No stored setting is expected to hold it, so its masks are for good.
-    Process,
-    Kept,
-}
+use super::{names_in, rules, vault};
 
 #[derive(Default)]
 pub(super) struct Registry {
-    /// In the order of their entry. Of two names for one value, the first is shown.
-    secrets: Vec<Secret>,
-    private_files: BTreeSet<PathBuf>,
-    public_words: BTreeSet<String>,
-    public_paths: BTreeSet<String>,
+    pub(super) marks: Marks,
+    /// The bytes behind each placeholder that this process has made, by its id.
+    pub(super) replaced: BTreeMap<String, Vec<u8>>,
     /// Built when it is needed.
     matcher: Option<Arc<Matcher>>,
 }
 
 impl Registry {
-    pub(super) fn of(marks: Marks) -> Registry {
-        let mut registry = Registry::default();
-        registry.add(marks);
-        registry
-    }
-
-    pub(super) fn add(&mut self, marks: Marks) {
-        for secret in marks.secrets {
-            let is_known = self.secrets.iter().any(|known| {
-                known.value == secret.value && known.name == secret.name && known.lifetime >= secret.lifetime
-            });
-            if !is_known {
-                self.secrets.push(secret);
-                self.matcher = None;
+    pub(super) fn add(&mut self, new: Marks) {
+        let marks = &mut self.marks;
+        let before = marks.secrets.len() + marks.public_words.len();
+        for secret in new.secrets {
+            if !marks.secrets.contains(&secret) {
+                marks.secrets.push(secret);
             }
         }
-        self.private_files.extend(marks.private_files);
-        let before = self.public_words.len() + self.public_paths.len();
-        self.public_words.extend(marks.public_words);
-        self.public_paths.extend(marks.public_paths);
-        if self.public_words.len() + self.public_paths.len() > before {
+        marks.declared.extend(new.declared);
+        marks.private_files.extend(new.private_files);
+        marks.public_words.extend(new.public_words);
+        if marks.secrets.len() + marks.public_words.len() > before {
             self.matcher = None;
         }
     }
 
-    pub(super) fn has_name(&self, name: &str) -> bool {
-        self.secrets.iter().any(|secret| secret.name == name)
-    }
-
-    pub(super) fn has_file(&self, path: &Path) -> bool {
-        self.private_files.contains(path)
-    }
-
     pub(super) fn matcher(&mut self) -> Arc<Matcher> {
-        let matcher = self.matcher.take().unwrap_or_else(|| Arc::new(Matcher::new(self.hidden())));
-        Arc::clone(self.matcher.insert(matcher))
+        let build = || {
+            let parts = self.marks.secrets.iter().flat_map(rules::parts_of);
+            let mut secrets = Vec::from_iter(self.marks.secrets.iter().cloned().chain(parts));
+            // Of two names for one value, the first is shown.
+            let mut seen = BTreeSet::new();
+            secrets.retain(|secret| {
+                rules::can_be_hidden(&secret.value, &self.marks.public_words)
+                    && seen.insert(secret.value.clone())
+            });
+            Arc::new(Matcher::new(secrets))
+        };
+        Arc::clone(self.matcher.get_or_insert_with(build))
     }
 
     /// Finds the value of a placeholder and marks it: the very value if it is known, or else the last of that name.
     pub(super) fn restore(&mut self, found: &Found<'_>) -> Option<Vec<u8>> {
-        let mut named = self.secrets.iter().rev().filter(|secret| secret.name == found.name);
-        if let Some(secret) = named.clone().find(|secret| vault::id(&secret.value) == found.id) {
-            return Some(secret.value.clone());
+        if let Some(value) = self.replaced.get(found.id) {
+            return Some(value.clone());
         }
-        let value = vault::read(found.id)
+        let mut named = self.marks.secrets.iter().rev().filter(|secret| secret.name == found.name);
+        let same = named.clone().find(|secret| vault::id(&secret.value) == found.id);
+        let value = (same.map(|secret| secret.value.clone()))
+            .or_else(|| vault::read(found.id))
             .or_else(|| named.next().map(|secret| secret.value.clone()))
             .or_else(|| Some(std::env::var_os(found.name)?.into_encoded_bytes()))
-            .filter(|value| placeholder::find(value).next().is_none())?;
+            .filter(|value| names_in(value).is_empty())?;
         let mut marks = Marks::default();
-        marks.secret(found.name, &value, Lifetime::Kept);
+        marks.secret(found.name, &value);
         self.add(marks);
         Some(value)
-    }
-
-    /// Returns each value that can be hidden, once.
-    fn hidden(&self) -> Vec<Secret> {
-        let mut hidden: Vec<Secret> = Vec::new();
-        for secret in self.secrets.iter().filter(|secret| rules::is_searchable(&secret.value)) {
-            if let Some(same) = hidden.iter_mut().find(|other| other.value == secret.value) {
-                same.lifetime = same.lifetime.max(secret.lifetime);
-            } else if !str::from_utf8(&secret.value).is_ok_and(|text| self.is_public(text)) {
-                hidden.push(secret.clone());
-            }
-        }
-        hidden
-    }
-
-    fn is_public(&self, value: &str) -> bool {
-        (self.public_words.contains(value) && !rules::is_token(value))
-            || self.public_paths.iter().any(|path| path.contains(value))
-            || rules::is_common(value)
     }
 }

@@ -1,7 +1,9 @@
 //! Decides from a name and a value whether a setting is a secret.
 
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::LazyLock;
+
+use super::Secret;
 
 /// A shorter value occurs by chance in any log.
 const SEARCHABLE_BYTES_MIN: usize = 4;
@@ -30,6 +32,7 @@ const CREDENTIALS: [&str; 12] = [
     "masterauth",
     "bearer",
 ];
+const LIMITS: [&str; 2] = ["max", "min"];
 /// These also name ordinary settings, such as `sort_key` and `auth`, unless one of the qualifiers comes before.
 const AMBIGUOUS: [&str; 5] = ["key", "auth", "cookie", "salt", "pat"];
 const QUALIFIERS: [&str; 7] = ["api", "access", "private", "master", "encryption", "signing", "license"];
@@ -38,8 +41,8 @@ const IDENTITIES: [&str; 12] = [
     "user", "username", "name", "db", "database", "host", "hostname", "aliases", "image", "role", "vhost",
     "bucket",
 ];
-/// The last word of a name whose value is at most about a secret, or only looks like one.
-const DESCRIPTIONS: [&str; 35] = [
+/// The last word of a name whose value is at most about a secret.
+const DESCRIPTIONS: [&str; 25] = [
     "file",
     "path",
     "dir",
@@ -60,36 +63,34 @@ const DESCRIPTIONS: [&str; 35] = [
     "mode",
     "type",
     "algorithm",
+    "encoding",
     "encryption",
     "plugin",
     "policy",
     "enabled",
-    "id",
-    "sha",
-    "commit",
-    "rev",
-    "revision",
-    "ref",
-    "branch",
-    "digest",
-    "tag",
-    "version",
-    "label",
 ];
-/// Defaults that the manuals of servers publish, and the name of a method that settings such as `auth` take.
-const WELL_KNOWN: [&str; 7] =
-    ["admin", "changeme", "example", "guest", "minioadmin", "root", "scram-sha-256"];
+/// The last word of a name whose value identifies a build, and only looks generated.
+const VERSIONS: [&str; 10] =
+    ["sha", "commit", "rev", "revision", "ref", "branch", "digest", "tag", "version", "label"];
+/// Values that switch a password on or off, as in `ALLOW_EMPTY_PASSWORD=true`.
+const SWITCHES: [&str; 10] =
+    ["true", "false", "none", "null", "auto", "default", "enabled", "disabled", "required", "optional"];
+/// Passwords that the manuals of servers publish.
+const WELL_KNOWN: [&str; 10] =
+    ["admin", "changeme", "example", "guest", "minioadmin", "password", "postgres", "root", "secret", "test"];
+/// The methods that settings such as `auth` take.
+const METHODS: [&str; 3] = ["scram-sha-256", "trust", "token"];
 const FILE_ENDINGS: [&str; 12] =
     ["key", "pem", "crt", "p12", "jks", "txt", "json", "conf", "env", "yaml", "yml", "toml"];
-
-/// Ordeal's executable, which holds every word that its own files use.
-static OWN_TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| std::fs::read("/proc/self/exe").unwrap_or_default());
 
 /// The kind of value that a setting's name implies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NameKind {
     Password,
+    /// It ends with a word such as `token`.
     Credential,
+    /// A credential, unless the value is a number, as that of `max_token` or `token_refresh` is.
+    Related,
     /// A credential, unless the value is a plain word.
     Ambiguous,
     Identity,
@@ -103,17 +104,19 @@ impl NameKind {
         let Some((last, before)) = words.split_last() else { return NameKind::Other };
         let last = last.as_str();
         let mentions_secret = words.iter().any(|word| is_password(word) || has_ending(word, &CREDENTIALS));
-        if mentions_secret && last == "id" {
+        if ["id", "hash"].contains(&last) {
             // Vault's `secret_id` is a secret, and another server's `token_id` only names one.
-            NameKind::Ambiguous
+            if mentions_secret { NameKind::Ambiguous } else { NameKind::Description }
         } else if IDENTITIES.contains(&last) {
             NameKind::Identity
-        } else if DESCRIPTIONS.contains(&last) {
+        } else if DESCRIPTIONS.contains(&last) || VERSIONS.contains(&last) {
             NameKind::Description
         } else if is_password(last) {
             NameKind::Password
-        } else if mentions_secret {
+        } else if has_ending(last, &CREDENTIALS) && !LIMITS.contains(&words[0].as_str()) {
             NameKind::Credential
+        } else if mentions_secret {
+            NameKind::Related
         } else if !AMBIGUOUS.contains(&last) {
             NameKind::Other
         } else if before.iter().any(|word| QUALIFIERS.contains(&word.as_str())) {
@@ -124,7 +127,7 @@ impl NameKind {
     }
 
     pub(super) fn names_secret(self) -> bool {
-        matches!(self, NameKind::Password | NameKind::Credential | NameKind::Ambiguous)
+        matches!(self, NameKind::Password | NameKind::Credential | NameKind::Related | NameKind::Ambiguous)
     }
 
     /// Returns whether a setting with such a name and this value is a secret as a whole.
@@ -132,9 +135,8 @@ impl NameKind {
         match self {
             NameKind::Identity | NameKind::Description => false,
             _ if is_path(value) => false,
-            NameKind::Password => true,
-            // A number is more likely a fencing token or a limit.
-            NameKind::Credential => !is_number(value),
+            NameKind::Password | NameKind::Credential => true,
+            NameKind::Related => !is_number(value),
             NameKind::Ambiguous => {
                 !is_number(value) && (!is_plain_word(value) || value.len() >= TOKEN_RUN_MIN)
             }
@@ -167,7 +169,7 @@ pub(super) fn is_token(value: &str) -> bool {
 }
 
 /// Returns whether a part of a secret is worth hiding by itself, unlike a word, a number or the syntax around it.
-pub(super) fn is_telling_part(part: &str) -> bool {
+fn is_telling_part(part: &str) -> bool {
     let has = |test: fn(&u8) -> bool| part.as_bytes().iter().any(test);
     let is_mixed = has(u8::is_ascii_alphabetic) && has(u8::is_ascii_digit);
     let is_base64 = part.len() >= TOKEN_RUN_MIN && has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase);
@@ -185,20 +187,27 @@ pub(super) fn may_be_token(value: &str) -> bool {
         && !value.starts_with('-')
 }
 
-pub(super) fn is_searchable(value: impl AsRef<[u8]>) -> bool {
-    value.as_ref().len() >= SEARCHABLE_BYTES_MIN
+/// Returns whether a secret can be told from ordinary text. `public_words` are the names of users, hosts and images.
+pub(super) fn can_be_hidden(value: &[u8], public_words: &BTreeSet<String>) -> bool {
+    let text = String::from_utf8_lossy(value);
+    let mut ordinary = SWITCHES.iter().chain(&WELL_KNOWN).chain(&METHODS);
+    value.len() >= SEARCHABLE_BYTES_MIN
+        && !ordinary.any(|word| word.eq_ignore_ascii_case(&text))
+        && (!public_words.contains(&*text) || is_token(&text))
 }
 
-/// Returns whether a value is a word such as `postgres` or `default`. It is no secret, and replacing it would damage
-/// the keys and the scripts of Ordeal's own files.
-pub(super) fn is_common(value: &str) -> bool {
-    let is_word = value.chars().all(|letter| letter.is_ascii_alphabetic() || "-_. ".contains(letter));
-    WELL_KNOWN.contains(&value)
-        || ((is_word || is_number(value)) && memchr::memmem::find(&OWN_TEXT, value.as_bytes()).is_some())
+/// Returns what a program may print of a secret: a key line by line, or the end of `Bearer TOKEN` or `host:user:PASSWORD`.
+pub(super) fn parts_of(secret: &Secret) -> Vec<Secret> {
+    let text = str::from_utf8(&secret.value).unwrap_or_default();
+    let lines =
+        text.lines().map(str::trim).filter(|line| line.len() >= PART_BYTES_MIN && !line.starts_with("-----"));
+    let words = text.split(|letter: char| letter.is_whitespace() || letter == ':');
+    let parts = lines.chain(words.filter(|word| is_telling_part(word)));
+    parts.map(|part| Secret { name: secret.name.clone(), value: part.into() }).collect()
 }
 
 /// Returns whether a value is a number that JSON or a log could hold for another reason.
-pub(super) fn is_number(value: &str) -> bool {
+fn is_number(value: &str) -> bool {
     value.parse::<u64>().is_ok()
 }
 
@@ -251,6 +260,7 @@ mod tests {
         for (name, value, expected) in [
             ("PGPASSWORD", "swordfish", true),
             ("DB_PASS", "482913", true),
+            ("API_TOKEN", "482913", true),
             ("dbPassword2", "a b c d", true),
             ("SECRET_KEY_BASE", "swordfish", true),
             ("--api-key", "swordfish", true),
@@ -267,19 +277,13 @@ mod tests {
             ("API_TOKEN", "/run/secrets/token", false),
             ("GIT_AUTHOR_NAME", "somebody", false),
             ("GITHUB_SHA", "9f86d081884c7d659a2feaa0c55ad015", false),
+            ("GIT_HASH", "9f86d081884c7d659a2feaa0c55ad015", false),
+            ("TOKEN_ENCODING", "utf-8", false),
             ("LANG", "de_DE.ISO-8859-1", false),
             ("JAVA_OPTS", "-Xmx512m-XX+UseG1GC", false),
             ("RELEASE", "16.4-alpine3.20", false),
         ] {
             assert_eq!(NameKind::of(name).hides(value), expected, "{name}={value}");
         }
-    }
-
-    #[test]
-    fn the_words_of_ordeals_own_files_are_common() {
-        // Reversed, since this executable holds the test's own words too.
-        let rare = String::from_iter("hsifdrows-regnol".chars().rev());
-        assert!(is_common("postgres") && is_common("findings") && is_common("minioadmin"));
-        assert!(!is_common(&rare) && !is_common("hunter22"));
     }
 }

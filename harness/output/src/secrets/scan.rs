@@ -11,10 +11,11 @@ const NO_STARTS: &str = "${%([<\\+,).; -*";
 /// The words between `Authorization:` and its value.
 const SCHEMES: [&str; 3] = ["Bearer ", "Basic ", "Token "];
 
-pub(super) struct Credential<'a> {
+pub struct Credential<'a> {
     /// `None` for the password in a URL.
-    pub(super) name: Option<&'a str>,
-    pub(super) range: Range<usize>,
+    pub name: Option<&'a str>,
+    pub range: Range<usize>,
+    pub is_password: bool,
     pub(super) is_quoted: bool,
 }
 
@@ -25,11 +26,11 @@ pub(super) struct Login<'a> {
 }
 
 /// Returns the credentials in the order of their positions.
-pub(super) fn credentials(text: &str) -> Vec<Credential<'_>> {
+pub fn credentials(text: &str) -> Vec<Credential<'_>> {
     let mut found = Vec::new();
     for range in logins(text).filter_map(|login| login.secret) {
         if is_literal(&text[range.clone()]) {
-            found.push(Credential { name: None, range, is_quoted: true });
+            found.push(Credential { name: None, range, is_password: true, is_quoted: true });
         }
     }
     found.extend(names(text).filter_map(|name| assignment(text, name)));
@@ -102,6 +103,7 @@ fn assignment(text: &str, name: Range<usize>) -> Option<Credential<'_>> {
     (is_literal(value) && kind.hides(value) && !is_bare_key && !is_expression).then_some(Credential {
         name: Some(name),
         range,
+        is_password: kind == NameKind::Password,
         is_quoted: quote.is_some(),
     })
 }
@@ -130,7 +132,7 @@ mod tests {
             ("host=db password=one1 user=shop", &["one1"]),
             ("server --requirepass two2 --password --port 1 --token-file /a", &["two2"]),
             ("port 1\n  requirepass three\npassword authentication failed\n", &["three"]),
-            (r#"{"api_key": "é=x:y z", "key": "user1234", "token": 1234567}"#, &["é=x:y z"]),
+            (r#"{"api_key": "é=x:y z", "key": "user1234", "token": 1234567}"#, &["é=x:y z", "1234567"]),
             ("CREATE USER a PASSWORD 'four'; é", &["four"]),
             ("curl -H 'Authorization: Bearer five5' x", &["five5", "five5"]),
             ("password={{ password }} TOKEN=$TOKEN secret: ${A} a://b:{{c}}@d", &[]),

@@ -1,23 +1,23 @@
 //! Collects the secrets in each kind of input: the environment, a named setting, a command line, and a file.
+//!
+//! Only files that the system uses are read: those that its settings name, and those that these mention.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
-use ordeal_lab::procfs::status_field;
+use ordeal_lab::procfs::umask;
 use walkdir::WalkDir;
 
-use super::registry::{Lifetime, Secret};
-use super::rules::{NameKind, is_telling_part, is_token, may_be_token};
-use super::{placeholder, scan};
+use super::rules::{NameKind, is_token, may_be_token};
+use super::{Secret, names_in, placeholder, scan};
 
 /// A larger file is data, and not a key or a configuration.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 /// The part of a setting that is searched, which is more than Linux lets one argument or variable have.
 const TEXT_BYTES_MAX: usize = 256 << 10;
-/// The lines of a key that are searched for by themselves. The longest keys in use have about 100.
+/// The parts of a URL that are looked at.
 const PARTS_MAX: usize = 128;
 /// The flags of Ordeal whose values are shell commands.
 const COMMAND_FLAGS: [&str; 3] = ["--setup", "--run", "--check"];
@@ -35,41 +35,45 @@ const CONFIG_ENDINGS: [&str; 10] =
     ["conf", "cnf", "cfg", "ini", "env", "yaml", "yml", "toml", "json", "properties"];
 const SCRIPT_ENDINGS: [&str; 10] = ["py", "sh", "js", "mjs", "cjs", "ts", "rb", "lua", "pl", "tcl"];
 
-/// The permissions that a new file lacks.
-static UMASK: LazyLock<u32> = LazyLock::new(|| {
-    status_field("self", "Umask").and_then(|digits| u32::from_str_radix(&digits, 8).ok()).unwrap_or(0)
-});
-
 /// The secrets and private files found in some inputs.
 #[derive(Default)]
 pub struct Marks {
+    /// In the order of their entry.
     pub(super) secrets: Vec<Secret>,
+    /// The names of the settings that the user has declared secret.
+    pub(super) declared: BTreeSet<String>,
     /// Without links.
-    pub(super) private_files: Vec<PathBuf>,
+    pub(super) private_files: BTreeSet<PathBuf>,
     /// Names of users, hosts and images. A password that equals one cannot be hidden.
-    pub(super) public_words: Vec<String>,
-    /// Directories that results refer to, and so cannot hide either.
-    pub(super) public_paths: Vec<String>,
+    pub(super) public_words: BTreeSet<String>,
     /// Files may mention each other.
     seen_files: BTreeSet<PathBuf>,
 }
 
 impl Marks {
+    /// Makes the variable of this name a secret, and any later setting of that name.
+    pub fn declare(&mut self, name: &str) {
+        self.declared.insert(name.to_owned());
+        if let Some(value) = std::env::var_os(name) {
+            self.secret(name, value.as_encoded_bytes());
+        }
+    }
+
     /// Takes a setting or a variable, which may be a secret or contain some.
     pub fn setting(&mut self, name: &str, value: &str) {
         let kind = NameKind::of(name);
         if kind == NameKind::Identity {
             self.public_words.extend(value.split(['/', ':']).map(str::to_owned));
         }
-        if kind.hides(value) {
-            self.secret(name, value, Lifetime::Kept);
+        if kind.hides(value) || self.declared.contains(name) {
+            self.secret(name, value);
         }
         self.text(name, value);
         // The address of a web hook is its credential. A part in lower case is more likely a commit.
         if let Some((_, address)) = value.split_once("://") {
             let parts = address.split(['/', '?', '&', '=']).skip(1).take(PARTS_MAX);
             for part in parts.filter(|part| is_token(part) && part.contains(char::is_uppercase)) {
-                self.secret(&format!("{name}_TOKEN"), part, Lifetime::Kept);
+                self.secret(&format!("{name}_TOKEN"), part);
             }
         }
     }
@@ -78,7 +82,7 @@ impl Marks {
     pub fn variable(&mut self, name: &str, value: &str) {
         self.setting(name, value);
         if NameKind::of(name) == NameKind::Other && may_be_token(value) {
-            self.secret(name, value, Lifetime::Kept);
+            self.secret(name, value);
         }
     }
 
@@ -89,15 +93,11 @@ impl Marks {
         for credential in scan::credentials(text) {
             let value = &text[credential.range];
             if let Some(own_name) = credential.name {
-                self.secret(own_name, value, Lifetime::Kept);
+                self.secret(own_name, value);
             } else {
                 let name = format!("{name}_PASSWORD");
-                self.secret(&name, value, Lifetime::Kept);
-                self.secret(
-                    &name,
-                    percent_encoding::percent_decode_str(value).decode_utf8_lossy().as_ref(),
-                    Lifetime::Kept,
-                );
+                self.secret(&name, value);
+                self.secret(&name, Vec::from_iter(percent_encoding::percent_decode_str(value)));
             }
         }
     }
@@ -160,22 +160,8 @@ impl Marks {
             if path.is_file() {
                 self.file(&path);
             } else if word.starts_with("./") && path.is_dir() && !is_ancestor(&path, base) {
-                self.directory(&path, DEPTH_MAX, |path| {
-                    has_ending(path, &CONFIG_ENDINGS) || is_executable(path)
-                });
+                self.directory(&path);
             }
-        }
-    }
-
-    /// Takes the directory of a system or a test, whose programs may open any private file in it.
-    pub fn home(&mut self, dir: &Path) {
-        self.public_path(dir);
-        self.directory(dir, 1, |_| false);
-    }
-
-    pub fn public_path(&mut self, dir: &Path) {
-        for path in [std::path::absolute(dir), dir.canonicalize()].into_iter().flatten() {
-            self.public_paths.push(path.display().to_string());
         }
     }
 
@@ -193,7 +179,7 @@ impl Marks {
         } else {
             self.text("URL", &text);
         }
-        self.neighbours(&text, path);
+        self.mentioned_files(&text, path);
     }
 
     /// Takes a file that is a secret as a whole.
@@ -202,9 +188,8 @@ impl Marks {
         let Some(bytes) = read_small(path) else { return };
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let Ok(text) = &ordeal_history::text::decode(&bytes) else {
-            return self.secret(&name, &bytes, Lifetime::Process);
+            return self.secret(&name, &bytes);
         };
-        let first = self.secrets.len();
         if is_env_file(path) {
             for (name, value) in
                 text.lines().filter_map(|line| line.trim_start_matches("export ").split_once('='))
@@ -212,38 +197,29 @@ impl Marks {
                 self.variable(name.trim(), value.trim().trim_matches(['"', '\'']));
             }
         } else {
-            self.secret(&name, text.trim(), Lifetime::Process);
+            self.secret(&name, text.trim());
         }
         self.text(&name, text);
-        self.end_with_process(first);
     }
 
     /// Takes a value that is known to be a secret.
-    pub fn secret(&mut self, name: &str, value: impl AsRef<[u8]>, lifetime: Lifetime) {
-        let text = String::from_utf8_lossy(value.as_ref());
-        if placeholder::is_in(&text) {
-            return;
-        }
-        let name = placeholder::variable_name(name);
-        self.secrets.push(Secret { name: name.clone(), value: value.as_ref().to_vec(), lifetime });
-        // A program prints a key line by line, or only the last part of `Bearer TOKEN` or `host:user:PASSWORD`.
-        let parts = text.split(|letter: char| letter.is_whitespace() || letter == ':');
-        for word in parts.filter(|word| word.len() < text.len() && is_telling_part(word)).take(PARTS_MAX) {
-            self.secrets.push(Secret { name: name.clone(), value: word.into(), lifetime: Lifetime::Process });
+    pub fn secret(&mut self, name: &str, value: impl AsRef<[u8]>) {
+        if names_in(value.as_ref()).is_empty() {
+            self.secrets
+                .push(Secret { name: placeholder::variable_name(name), value: value.as_ref().to_vec() });
         }
     }
 
     /// Takes the variables of this process, which every program that it starts inherits.
     pub(super) fn environment(&mut self) {
-        self.public_path(Path::new("."));
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy();
             // Ordeal passes the messages of failures to its own children.
-            if !name.starts_with("ORDEAL_") || NameKind::of(&name).names_secret() {
+            let is_own = name.starts_with("ORDEAL_") && !NameKind::of(&name).names_secret();
+            if !is_own && name != "PWD" {
                 self.setting(&name, &value.to_string_lossy());
             }
         }
-        self.end_with_process(0);
     }
 
     fn script(&mut self, text: &str) {
@@ -251,13 +227,13 @@ impl Marks {
             let value = &text[credential.range];
             // In code, a word without quotes is a variable.
             if credential.is_quoted || is_token(value) {
-                self.secret(credential.name.unwrap_or("URL_PASSWORD"), value, Lifetime::Process);
+                self.secret(credential.name.unwrap_or("URL_PASSWORD"), value);
             }
         }
     }
 
     /// Takes the files beside and below `path` that its text mentions. An installed program has no secrets of the user.
-    fn neighbours(&mut self, text: &str, path: &Path) {
+    fn mentioned_files(&mut self, text: &str, path: &Path) {
         let Some(dir) = path.parent().filter(|dir| !INSTALLED_DIRS.iter().any(|it| dir.starts_with(it)))
         else {
             return;
@@ -280,26 +256,19 @@ impl Marks {
         }
     }
 
-    /// Keeps the secrets from this position on out of the vault. They have a place of their own.
-    fn end_with_process(&mut self, first: usize) {
-        for secret in &mut self.secrets[first..] {
-            secret.lifetime = Lifetime::Process;
-        }
-    }
-
-    /// Takes the private files below a directory, and the others that `is_wanted` selects.
-    fn directory(&mut self, dir: &Path, depth: usize, is_wanted: impl Fn(&Path) -> bool) {
+    /// Takes the private files, the configurations and the programs in a directory that the system is given.
+    fn directory(&mut self, dir: &Path) {
         // Hidden files belong to other tools, such as the history of a shell.
         let is_visible = |entry: &walkdir::DirEntry| {
             let name = entry.file_name().to_string_lossy();
             !name.starts_with('.') || PRIVATE_NAMES.contains(&&*name) || is_env_file(entry.path())
         };
-        let entries = WalkDir::new(dir).min_depth(1).max_depth(depth).into_iter().filter_entry(is_visible);
+        let entries =
+            WalkDir::new(dir).min_depth(1).max_depth(DEPTH_MAX).into_iter().filter_entry(is_visible);
         for entry in entries.flatten().take(ENTRIES_MAX) {
-            if is_private_file(entry.path()) {
-                self.private_file(entry.path());
-            } else if is_wanted(entry.path()) {
-                self.file(entry.path());
+            let path = entry.path();
+            if is_private_file(path) || has_ending(path, &CONFIG_ENDINGS) || is_executable(path) {
+                self.file(path);
             }
         }
     }
@@ -315,10 +284,13 @@ pub(super) fn is_private_file(path: &Path) -> bool {
     }
     let is_program = is_script(path) || is_executable(path);
     // Under a strict umask, every file has such a mode.
-    let is_closed = mode & 0o044 == 0 && *UMASK & 0o044 != 0o044;
+    let is_closed = mode & 0o044 == 0 && umask() & 0o044 != 0o044;
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-    let is_named = matches!(NameKind::of(&stem), NameKind::Password | NameKind::Credential)
-        && (path.extension().is_none() || has_ending(path, &["txt"]) || has_ending(path, &CONFIG_ENDINGS));
+    let is_named =
+        matches!(NameKind::of(&stem), NameKind::Password | NameKind::Credential | NameKind::Related)
+            && (path.extension().is_none()
+                || has_ending(path, &["txt"])
+                || has_ending(path, &CONFIG_ENDINGS));
     let is_key = || read_small(path).is_some_and(|bytes| has_key(&bytes));
     (!is_program && (is_closed || is_named)) || (!is_script(path) && is_key())
 }

@@ -27,7 +27,8 @@ static KEY: LazyLock<hmac::Key> = LazyLock::new(|| {
     hmac::Key::new(hmac::HMAC_SHA256, stored.as_deref().unwrap_or(&fresh))
 });
 
-pub(super) fn id(value: &[u8]) -> String {
+/// Returns a name for some bytes, against which other users cannot test a guess of them.
+pub fn id(value: &[u8]) -> String {
     let tag = hmac::sign(&KEY, value);
     let start = tag.as_ref().first_chunk().expect("a hash has 32 bytes");
     format!("{:020}", u64::from_le_bytes(*start)).split_off(20 - ID_DIGITS)
@@ -57,10 +58,15 @@ pub(super) fn read(name: &str) -> Option<Vec<u8>> {
     unconfined(|| Ok(fs::read(dir()?.join(name))?)).ok()
 }
 
-fn dir() -> io::Result<PathBuf> {
+/// Returns the directory that Ordeal has for its user alone, outside all results.
+pub fn state_dir() -> io::Result<PathBuf> {
     let named = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let state = named.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
-    Ok(state.ok_or_else(|| io::Error::other("there is no home directory"))?.join("ordeal/secrets"))
+    Ok(state.ok_or_else(|| io::Error::other("there is no home directory"))?.join("ordeal"))
+}
+
+fn dir() -> io::Result<PathBuf> {
+    Ok(state_dir()?.join("secrets"))
 }
 
 /// Creates a file atomically, unless it exists. A secret may first be met during a trial of a crash test.

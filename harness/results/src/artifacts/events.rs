@@ -11,7 +11,6 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_cluster::Evidence;
 use ordeal_lab::Link;
-use ordeal_output::secrets;
 use ordeal_plan::{Entry, FaultKind};
 use serde::{Deserialize, Serialize};
 
@@ -184,7 +183,7 @@ impl EventLog {
         let mut file = self.file.locked();
         let written = file.metadata().and_then(|before| {
             // A partial line would corrupt the next one, which may succeed once space is freed.
-            file.write_all(&secrets::mask_bytes(&line)).inspect_err(|_| drop(file.set_len(before.len())))
+            file.write_all(&line).inspect_err(|_| drop(file.set_len(before.len())))
         });
         written.map_err(|source| StoreError::io(&self.path, source))
     }

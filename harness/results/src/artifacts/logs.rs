@@ -85,6 +85,11 @@ impl LogLine {
         (self.node.is_some() && self.node == other.node).then(|| self.number.abs_diff(other.number))
     }
 
+    /// Returns whether another program has written it.
+    pub fn is_output(&self) -> bool {
+        self.node.is_some() && !self.has_mark("")
+    }
+
     /// Returns whether Ordeal has written it to mark the exit of its node.
     pub(crate) fn marks_exit(&self) -> bool {
         self.has_mark(EXIT_MARK)

@@ -11,6 +11,7 @@
 //!   coverage.json, availability.json           what was tested, and the metrics of each fault
 //!   require.json, reproduction.json            the limits of `--require`, and the rates of replays
 //!   diagnostics.json, stopped/                 the nodes' state after a failure, or at a violation
+//!   withheld.json                              the files with secrets, and where they are now
 //!   shrunk-run/, speed-1/                      a failing run of the shrunk schedule; replays in real time
 //!   nodes/NODE/log, log.times                  a node's output, and the arrival time of each line
 //! ```
@@ -42,12 +43,12 @@ mod stalls;
 mod stop;
 mod summary;
 mod warnings;
+pub mod withheld;
 pub mod workload;
 
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
-
-use ordeal_output::secrets;
 
 pub use self::availability::{
     Availability, FaultUnavailability, KindUnavailability, Metric, Unavailability, Wait, percent,
@@ -167,14 +168,13 @@ impl Store {
     pub fn prepare(dir: &Path) -> Result<Self, StoreError> {
         fs::create_dir_all(dir).map_err(|source| StoreError::io(dir, source))?;
         let dir = dir.canonicalize().map_err(|source| StoreError::io(dir, source))?;
-        secrets::mark(|marks| marks.public_path(&dir));
         let stat = nix::sys::statvfs::statvfs(&dir).map_err(|errno| StoreError::io(&dir, errno.into()))?;
         check_free_space(&dir, stat.blocks_available().saturating_mul(stat.fragment_size()))?;
         Ok(Store { dir })
     }
 
-    /// Creates the directory of a new run under an unused name, and points `latest` at it. It counts as unmasked until
-    /// [`secrets::mask_tree`] has seen it.
+    /// Creates the directory of a new run under an unused name, and points `latest` at it. Only its owner can open it
+    /// until [`withheld::share`].
     ///
     /// # Errors
     /// If the directory or the link cannot be created.
@@ -183,9 +183,8 @@ impl Store {
         for number in 1..=SAME_NAME_MAX {
             let name = if number == 1 { base.clone() } else { format!("{base}-{number}") };
             let path = self.dir.join(&name);
-            match fs::create_dir(&path) {
+            match fs::DirBuilder::new().mode(0o700).create(&path) {
                 Ok(()) => {
-                    secrets::note_unmasked(&path).map_err(|source| StoreError::io(&path, source))?;
                     self.point_latest(&name)?;
                     return Ok(RunDir::new(path));
                 }

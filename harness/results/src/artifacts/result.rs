@@ -12,6 +12,7 @@ use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::{FaultKind, KindSet};
 use serde::Serialize;
 
+use super::withheld::Withheld;
 use super::workload::{KeptPromise, WorkloadRecord};
 use super::{
     Coverage, Diagnosis, Effect, Finding, Results, RunDir, RunVerdict, SplitAvailability, Summary, Warning,
@@ -69,6 +70,8 @@ struct Json<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     diagnosis: &'a Option<Diagnosis>,
     warning_details: &'a [Warning],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    withheld: Option<Withheld>,
     #[serde(flatten)]
     split_availability: Option<SplitAvailability>,
 }
@@ -133,6 +136,7 @@ impl RunResult {
             workload,
             diagnosis,
             warning_details,
+            withheld: Withheld::read(dir.path()),
             split_availability: dir.read_split_availability(),
         }
     }

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use ordeal_base::files;
 use ordeal_lab::router;
 use ordeal_lab::router::NetworkCounts;
-use ordeal_output::secrets;
 use ordeal_plan::{Options, Plan, Schedule};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -255,7 +254,7 @@ impl RunDir {
 
     pub fn write_observations(&self, lines: &[u8]) -> Result<(), StoreError> {
         let path = self.observations();
-        secrets::write(&path, lines).map_err(|error| StoreError::io(&path, error))
+        fs::write(&path, lines).map_err(|error| StoreError::io(&path, error))
     }
 
     /// Reads the router's counts. Only a Maelstrom test has them.
@@ -320,8 +319,7 @@ pub(super) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), Sto
     write_atomically(path, &bytes)
 }
 
-/// Masks the secrets, writes a temporary file and renames it, so that readers never see a partial file.
+/// Writes a temporary file and renames it, so that readers never see a partial file.
 fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    files::replace(path, &secrets::mask_bytes(bytes), files::ORDINARY)
-        .map_err(|source| StoreError::io(path, source))
+    files::replace(path, bytes, files::ORDINARY).map_err(|source| StoreError::io(path, source))
 }

@@ -1,6 +1,6 @@
 //! The shrunk run: a failing replay of the schedule in a run's file `shrunk`.
 //!
-//! It is an ordinary run in a subdirectory of the original, so that it is moved, masked and removed with it. It has few
+//! It is an ordinary run in a subdirectory of the original, so that it is moved and removed with it. It has few
 //! faults that the failure does not need, and therefore describes the failure best.
 
 use std::path::Path;

@@ -9,6 +9,7 @@ use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, Counts, Verdict};
 use ordeal_system::Capabilities;
 use ordeal_system::op::Completion;
+use ordeal_workload::check_with_secrets;
 use ordeal_workload::registry::Entry;
 use ordeal_workload::{Recording, commands, registry};
 
@@ -152,7 +153,11 @@ impl RunHistory {
             return None;
         };
         let check = || {
-            let checked = catch_unwind(AssertUnwindSafe(|| workload.checker().check(&self.recording)));
+            let checked =
+                catch_unwind(AssertUnwindSafe(|| match self.record.workload == commands::WORKLOAD {
+                    true => workload.checker().check(&self.recording),
+                    false => check_with_secrets(&*workload.checker(), &self.recording),
+                }));
             let analysis = checked.map_err(|_| anyhow!("the checker panicked; see its message above"))??;
             let operations = self.recording.operations()?;
             let count = operations.len() as u64;

@@ -23,6 +23,7 @@ use ordeal_output::checks::Check;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::signature::symptom_of;
 use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_output::secrets;
 use ordeal_plan::seconds;
 use ordeal_results::artifacts::{AuditCounts, Event};
 use ordeal_workload::recovery::Driver;
@@ -211,6 +212,8 @@ impl Run<'_> {
         let failure_of = |(point, loss): &(&Point, Survivors)| {
             let Point { pattern, node, moment, .. } = point;
             let details = format!("{pattern} on {node} at {}; {node} {}", at(moment), describe(loss));
+            // It names the node's files.
+            let details = secrets::mask(&details).into_owned();
             Failure { state: point.state(loss), headline: "after a power loss of all nodes", details }
         };
         let (failure, passed) = self.search(original, states.len(), &|site| {

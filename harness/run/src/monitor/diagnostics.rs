@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use ordeal_base::node_id::NodeId;
 use ordeal_cluster::Cluster;
+use ordeal_output::secrets;
 use ordeal_results::artifacts::{RunDir, tail};
 use ordeal_system::NodeView;
 
@@ -30,7 +31,8 @@ pub fn logs(dir: &RunDir, cluster: &Cluster) {
             tail(&cluster.log_file(node), OUTPUT_BYTES_MAX).unwrap_or_else(|error| error_text(&error));
         save(dir, &format!("{node}.stderr"), &stderr);
         if let Some(command) = cluster.system().inspect(&cluster.data_dir(node)) {
-            save(dir, &format!("{node}.log"), &capture(command).unwrap_or_else(|error| error_text(&error)));
+            let dump = capture(command).unwrap_or_else(|error| error_text(&error));
+            save(dir, &format!("{node}.log"), &secrets::mask_bytes(&dump));
         }
     }
 }

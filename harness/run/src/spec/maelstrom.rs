@@ -7,6 +7,7 @@ use anyhow::{Context, ensure};
 use ordeal_base::node_id::NodeId;
 use ordeal_lab::router::RouterConfig;
 use ordeal_lab::{Choice, NetChoice, router};
+use ordeal_output::secrets;
 use ordeal_plan as plan;
 use ordeal_plan::maelstrom::Parameters;
 use ordeal_plan::{Entry, FaultKind, FaultSelection, Options, Settings, Strategy, WorkloadName};
@@ -31,6 +32,7 @@ impl Adapter for MaelstromAdapter {
             log_sent: parameters.log_net_send,
             log_received: parameters.log_net_recv,
             log_stderr: parameters.log_stderr,
+            mask: secrets::mask,
         };
         let (bin, args) = (spec.node_bin.clone(), spec.node_args.clone());
         let system = MaelstromSystem::new(bin, args, topology, self.capabilities(settings), router)?;

@@ -202,6 +202,6 @@ pub fn node_bin(options: &Options) -> Result<PathBuf, Failure> {
 /// Marks the secrets among the nodes' arguments, and refuses stored ones that lack any.
 fn node_args(arguments: Vec<String>) -> Result<Vec<String>, Failure> {
     secrets::mark(|marks| marks.arguments(&arguments));
-    secrets::require(&arguments.join(" ")).context("--node-arg").map_err(Failure::of(Cause::BadInput))?;
+    secrets::require(arguments.join(" ")).context("--node-arg").map_err(Failure::of(Cause::BadInput))?;
     Ok(arguments)
 }

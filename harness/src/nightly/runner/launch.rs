@@ -211,7 +211,8 @@ impl Runner<'_> {
             if let Some(schedule) = &task.recipe.schedule {
                 let path = dir.join("schedule");
                 // Its placeholders may be those of another machine, whose values only tonight's settings have.
-                secrets::write(&path, &*secrets::restore(schedule)).map_err(at(&path))?;
+                let renewed = secrets::renew(schedule);
+                fs::write(&path, renewed).map_err(at(&path))?;
                 command.arg("--schedule").arg(path);
             } else if matches!(task.purpose, Purpose::Explore { .. })
                 && !task.is_crash_test()

@@ -15,6 +15,7 @@ use crate::nightly::child_run::ChildRun;
 use crate::nightly::circumstances::Circumstances;
 use crate::nightly::profiles::STALLS;
 use crate::nightly::record::{Recipe, STORED, State, group_id, is_inconclusive};
+use crate::nightly::unfinished;
 use crate::run::child::{self, cpu_time};
 use crate::run::replay::{OTHER_FAILURES_DIR, REAL_TIME_DIR};
 
@@ -87,6 +88,7 @@ impl Runner<'_> {
                 .record_inner_replays(job, ChildRun::failures_in(&job.process.dir.join(OTHER_FAILURES_DIR)));
         }
         let time_ms = self.now_ms() - job.started_ms;
+        unfinished::share_all(&job.process.dir)?;
         let mut outcome = self.read_outcome(job, status);
         match job.task.purpose {
             Purpose::Replay { .. } => self.tonight_mut().triage_ms += time_ms,

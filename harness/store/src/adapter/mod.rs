@@ -21,6 +21,7 @@ use ordeal_client::wire::{
 };
 use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError, Prefer, Written};
 use ordeal_history::{Answer, Call, Claim, Outcome, Value, Version};
+use ordeal_output::secrets::Foreign;
 use ordeal_system::{
     Administrator, Capabilities, ClientSetup, ClusterAdmin, Contact, Copies, Diagnostic, Feature, Flood,
     GroupView, KeyValueClient, Moving, NodeAccess, NodeView, Place, Routing, System, SystemClient, Unmoved,
@@ -113,8 +114,10 @@ impl System for OrdealSystem {
             anyhow::Ok(serde_json::to_string_pretty(&status)?)
         };
         vec![match status() {
-            Ok(text) => Diagnostic::new(access.node, "status", &text, None),
-            Err(error) => Diagnostic::new(access.node, "status", "", Some(&error.to_string())),
+            Ok(text) => Diagnostic::new(access.node, "status", &Foreign::new(text), None),
+            Err(error) => {
+                Diagnostic::new(access.node, "status", &Foreign::default(), Some(&error.to_string()))
+            }
         }]
     }
 

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_base::node_id::NodeId;
+use ordeal_output::secrets::Foreign;
 
+use super::ExternalSystem;
 use super::probe_spec::{AdminSpec, Probe, Steps};
 use super::template::Scope;
-use super::{ExternalSystem, excerpt};
 use crate::{ClusterAdmin, Contact};
 
 /// The default time limit of a step.
@@ -51,13 +52,13 @@ impl ExternalSystem {
         mut scope: Scope<'_>,
         timeout: Duration,
     ) -> anyhow::Result<String> {
-        let mut last = String::new();
+        let mut last = Foreign::default();
         for (number, step) in (1..).zip(&steps.0) {
             let reply = self.run_probe(step, node, &scope, timeout).and_then(|it| it.check().map(|()| it));
             let reply = reply.with_context(|| format!("step {number} on {node}"))?;
             (scope, last) = (reply.bind(scope), reply.text);
         }
-        Ok(excerpt(&last))
+        Ok(last.excerpt())
     }
 
     /// Sends the requests of a change until `is_done`. Without that evidence, their success counts.

@@ -10,9 +10,9 @@ use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
-use ordeal_base::text::quote_tail;
 use ordeal_lab::clocks::{Clocks, Speed};
 use ordeal_lab::sandbox::command::VARIABLES;
+use ordeal_output::secrets::Foreign;
 
 use super::output::Output;
 use super::socket::{Timed, read_line};
@@ -60,20 +60,20 @@ impl LineProcess {
     }
 
     /// Sends a request and returns the next line of the child's output.
-    pub fn request_reply(&mut self, request: &impl Display, deadline: Instant) -> io::Result<String> {
+    pub fn request_reply(&mut self, request: &impl Display, deadline: Instant) -> io::Result<Foreign> {
         // If the child has exited, its remaining output says more than the broken pipe.
         let _ = self.send(request, deadline);
         self.stdout.get_mut().deadline = deadline;
         // Some runtimes begin their output with a byte-order mark.
         let line = read_line(&mut self.stdout)?;
-        Ok(line.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(line))
+        Ok(Foreign::new(line.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(line)))
     }
 
     /// Closes the child's input, and returns the next line of its output, if one comes.
-    pub fn close(&mut self, deadline: Instant) -> Option<String> {
+    pub fn close(&mut self, deadline: Instant) -> Option<Foreign> {
         self.stdin = None;
         self.stdout.get_mut().deadline = deadline;
-        read_line(&mut self.stdout).ok()
+        read_line(&mut self.stdout).ok().map(Foreign::new)
     }
 }
 
@@ -137,7 +137,7 @@ impl Drop for Group {
 }
 
 /// Runs a command to completion and returns its status with its combined stdout and stderr.
-pub(super) fn output(mut command: Command, timeout: Duration) -> anyhow::Result<(ExitStatus, String)> {
+pub(super) fn output(mut command: Command, timeout: Duration) -> anyhow::Result<(ExitStatus, Foreign)> {
     let log = Output::new()?;
     command.stdin(Stdio::null()).stdout(log.stdio()?);
     let status = wait(&mut command, &log, timeout, &|| Ok(()))?;
@@ -153,7 +153,7 @@ pub fn wait(
 ) -> anyhow::Result<ExitStatus> {
     let (mut group, since) = (Group::spawn(command.stderr(log.stdio()?))?, Instant::now());
     while group.peek() == Ok(WaitStatus::StillAlive) {
-        ensure!(since.elapsed() < timeout, "still running after {timeout:?}{}", quote_tail(&log.end()));
+        ensure!(since.elapsed() < timeout, "still running after {timeout:?}{}", log.end().quoted_tail());
         check()?;
         std::thread::sleep(Duration::from_millis(2));
     }
@@ -161,9 +161,9 @@ pub fn wait(
 }
 
 /// Runs a command that must succeed and returns its output.
-pub(super) fn run(command: Command, timeout: Duration) -> anyhow::Result<String> {
+pub(super) fn run(command: Command, timeout: Duration) -> anyhow::Result<Foreign> {
     let (status, text) = output(command, timeout)?;
-    ensure!(status.success(), "failed with {status}{}", quote_tail(&text));
+    ensure!(status.success(), "failed with {status}{}", text.quoted_tail());
     Ok(text)
 }
 

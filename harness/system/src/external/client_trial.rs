@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::bail;
 use ordeal_base::node_id::NodeId;
-use ordeal_base::text::quote_tail;
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_lab::sandbox::offline::CANNOT_START;
 
@@ -33,7 +32,7 @@ impl ExternalSystem {
             bail!(
                 "the client exits before it reads a request{}\n\
                  hint: correct the `command` of [client], or install what it lacks",
-                quote_tail(&output)
+                output.quoted_tail()
             );
         }
         Ok(())

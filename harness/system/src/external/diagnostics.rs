@@ -8,6 +8,7 @@ use std::process::Command;
 use ordeal_base::text::split_quote;
 use ordeal_base::threads::concurrently;
 use ordeal_lab::sandbox::command::Launch;
+use ordeal_output::secrets::Foreign;
 
 use super::ExternalSystem;
 use super::admin::STEP_TIMEOUT;
@@ -31,7 +32,7 @@ impl ExternalSystem {
                 // The error of a command that hangs quotes its last lines.
                 let message = format!("{error:#}");
                 let (reason, lines) = split_quote(&message);
-                Diagnostic::new(access.node, name, &lines.join("\n"), Some(&reason))
+                Diagnostic::new(access.node, name, &Foreign::new(lines.join("\n")), Some(&reason))
             }
         }
     }

@@ -298,7 +298,7 @@ impl SystemFile {
     pub(super) fn parse(text: &str, source: &str) -> anyhow::Result<SystemFile> {
         let mut file: SystemFile = toml::from_str(text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            let message = super::printable(error.message().trim());
+            let message = super::printable(&super::mask(error.message().trim()));
             match text == source {
                 true => anyhow::anyhow!("line {}: {message}", before.matches('\n').count() + 1),
                 false => {
@@ -316,7 +316,8 @@ impl SystemFile {
 
     /// Applies one `--set key=value`.
     pub(super) fn set(&mut self, assignment: &str) -> Result<(), SetError> {
-        let invalid = |reason, hint| SetError { assignment: super::printable(assignment), reason, hint };
+        let invalid =
+            |reason, hint| SetError { assignment: super::printable(&super::mask(assignment)), reason, hint };
         let names: Vec<&str> = self.parameters.keys().map(String::as_str).chain(["disk"]).collect();
         let declared = format!("the parameters of {} are: {}", self.name, names.join(", "));
         let Some((key, value)) = assignment.split_once('=') else {
@@ -334,7 +335,10 @@ impl SystemFile {
         }
         let parameter = self.parameters.get_mut(key).ok_or_else(|| invalid("unknown parameter", declared))?;
         if !parameter.choices.is_empty() && !parameter.choices.iter().any(|choice| choice == value) {
-            return Err(invalid("invalid value", format!("use one of: {}", parameter.choices.join(", "))));
+            return Err(invalid(
+                "invalid value",
+                format!("use one of: {}", super::mask(&parameter.choices.join(", "))),
+            ));
         }
         value.clone_into(&mut parameter.value);
         Ok(())

@@ -16,6 +16,7 @@ use ordeal_lab::image::Image;
 use ordeal_lab::machine::{Container, Entry, Machine, OUTPUT_DIR_VARIABLE, Stdin};
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_output::exit::Explanation;
+use ordeal_output::secrets::mask_error;
 
 use super::dry_run::sample_place;
 use super::file::{Argv, Program};
@@ -93,8 +94,8 @@ impl ExternalSystem {
                             printable(reference),
                             install.as_deref().or(hint).unwrap_or_default()
                         )
-                    })?;
-                    images.insert(reference.clone(), image);
+                    });
+                    images.insert(reference.clone(), image.map_err(mask_error)?);
                 }
             }
             self.images.get_or_init(|| images);

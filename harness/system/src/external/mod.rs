@@ -54,7 +54,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_base::node_id::NodeId;
-use ordeal_base::text::{head, printable};
+use ordeal_base::text::printable;
 use ordeal_history::Outcome;
 use ordeal_history::display::counted;
 use ordeal_history::models::ModelKind;
@@ -62,7 +62,7 @@ use ordeal_lab as lab;
 use ordeal_lab::image::Image;
 use ordeal_lab::net::kernel::node_at;
 use ordeal_lab::{LabKind, NetChoice};
-use ordeal_output::secrets::{mark, mask_table, require};
+use ordeal_output::secrets::{Foreign, mark, mask, mask_error, require};
 use serde::Serialize;
 
 pub use self::client::process::encode as encode_request;
@@ -247,13 +247,13 @@ impl ExternalSystem {
         set.iter().try_for_each(|assignment| self.file.set(assignment))?;
         // An assignment may have replaced the parameter that lacked a secret.
         if set.iter().chain([&self.file.stored]).any(|text| require(text).is_err()) {
-            require(&self.file.table_with(&[])?.to_string()).context(InvalidFile(name.to_owned()))?;
+            require(self.file.table_with(&[])?.to_string()).context(InvalidFile(name.to_owned()))?;
         }
         let is_compose = self.is_compose();
         self.layout =
             Layout::of(&self.file, &self.here).map_err(|error| explain(&error, name, is_compose))?;
         let error = self.dry_run().into_iter().find(|error| !error.is::<MissingProgram>());
-        error.map_or(Ok(()), |error| Err(error.context(InvalidFile(name.to_owned()))))
+        error.map_or(Ok(()), |error| Err(mask_error(error).context(InvalidFile(name.to_owned()))))
     }
 
     pub fn summary(&self) -> SystemSummary {
@@ -273,7 +273,7 @@ impl ExternalSystem {
         let is_single = self.defaults(None).is_ok_and(|defaults| defaults["nodes"] == "1");
         SystemSummary {
             name: file.name.clone(),
-            description: printable(&file.description),
+            description: printable(&mask(&file.description)),
             workloads: self.workloads(),
             features: file.features.clone(),
             faults,
@@ -296,7 +296,7 @@ impl ExternalSystem {
                 .filter(|role| !role.name.is_empty())
                 .map(ToString::to_string)
                 .collect(),
-            missing: self.dry_run().first().map(|error| error.root_cause().to_string()),
+            missing: self.dry_run().first().map(|error| mask(&error.root_cause().to_string()).into_owned()),
         }
     }
 
@@ -367,7 +367,7 @@ impl ExternalSystem {
         self.load_images()?;
         self.previous().map(ExternalSystem::check_installed).transpose()?;
         if let Some(error) = self.dry_run().first() {
-            bail!("{}", error.root_cause());
+            bail!("{}", mask(&error.root_cause().to_string()));
         }
         let Some(argv) = &self.file.version else {
             return Ok(self.version.get_or_init(|| self.image_ids()));
@@ -377,9 +377,9 @@ impl ExternalSystem {
             let hint = self.file.install.as_deref().unwrap_or("check `version` in the system file");
             format!("the version command of {}\nhint: {}", self.file.name, printable(hint))
         })?;
-        let line = output.trim().lines().find(|line| !line.to_lowercase().contains("warning"));
+        let line = output.unmasked().trim().lines().find(|line| !line.to_lowercase().contains("warning"));
         self.check_version(line.unwrap_or_default())?;
-        Ok(self.version.get_or_init(|| printable(line.unwrap_or_default())))
+        Ok(self.version.get_or_init(|| printable(&mask(line.unwrap_or_default()))))
     }
 
     /// Returns the file's defaults for flags of `ordeal run`, by flag name. They may depend on the number of `nodes`, if
@@ -476,8 +476,8 @@ impl ExternalSystem {
 
     fn save_as(&self, path: &Path) -> anyhow::Result<()> {
         let mut table = self.stored_table()?;
-        mask_table(&mut table);
-        ordeal_output::secrets::write(path, format!("# {}\n{table}", self.name()))
+        secrets::mask_table(&mut table);
+        fs::write(path, format!("# {}\n{table}", self.name()))
             .with_context(|| format!("write {}", path.display()))
     }
 
@@ -752,7 +752,7 @@ fn parse_hosts<'a>(addresses: impl IntoIterator<Item = (&'a NodeId, &'a String)>
     addresses.into_iter().map(|(node, address)| Ok((*node, address.parse::<SocketAddr>()?.ip()))).collect()
 }
 
-/// Quotes the start of a reply for an error message.
+/// Quotes the start of a reply or of a setting for an error message, without its secrets.
 pub fn excerpt(text: &str) -> String {
-    format!("`{}`", printable(&head(text.trim(), 200)))
+    Foreign::new(text).excerpt()
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use anyhow::{Context, ensure};
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_output::secrets::Foreign;
 
 use super::ExternalSystem;
 use super::dry_run::is_sample;
@@ -66,10 +67,10 @@ impl ExternalSystem {
         &self,
         node: NodeId,
         step: &Program,
-        output: &str,
+        output: &Foreign,
     ) -> anyhow::Result<()> {
         for (name, value) in step.capture(output)? {
-            self.mark_captured(&format!("{name}_{node}"), &value);
+            self.mark_captured(&format!("{name}_{node}"), &value)?;
             self.node_values.locked().entry(node).or_default().insert(name, value);
         }
         Ok(())

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use anyhow::Context;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use ordeal_base::threads::Lock;
-use ordeal_output::secrets;
+use ordeal_output::secrets::{Foreign, Stream};
 
 use crate::rotating_file::RotatingFile;
 
@@ -38,6 +38,7 @@ struct Shared {
 struct Kept {
     end: VecDeque<u8>,
     log: Option<RotatingFile>,
+    stream: Stream,
 }
 
 impl Output {
@@ -58,15 +59,16 @@ impl Output {
     }
 
     /// Returns the end of all that has been written so far.
-    pub fn end(&self) -> String {
+    pub fn end(&self) -> Foreign {
         self.shared.read();
-        String::from_utf8_lossy(self.shared.kept.locked().end.make_contiguous()).into_owned()
+        Foreign::new(String::from_utf8_lossy(self.shared.kept.locked().end.make_contiguous()))
     }
 
     fn start(log: Option<RotatingFile>) -> io::Result<Output> {
         let (reader, writer) = io::pipe()?;
         rustix::io::ioctl_fionbio(&reader, true)?;
-        let shared = Arc::new(Shared { reader, kept: Mutex::new(Kept { end: VecDeque::new(), log }) });
+        let kept = Kept { end: VecDeque::new(), log, stream: Stream::default() };
+        let shared = Arc::new(Shared { reader, kept: Mutex::new(kept) });
         let own = Arc::clone(&shared);
         std::thread::Builder::new().name("output".to_owned()).spawn(move || {
             while own.read() {
@@ -81,6 +83,18 @@ impl Output {
 impl Drop for Output {
     fn drop(&mut self) {
         self.shared.read();
+        self.shared.kept.locked().write(&[], true);
+    }
+}
+
+impl Kept {
+    fn write(&mut self, bytes: &[u8], is_last: bool) {
+        if let Some(log) = &mut self.log {
+            // A full disk also fails the history, which reports it.
+            let _ = self.stream.write(bytes, is_last, |masked| log.append(masked));
+        }
+        self.end.extend(bytes);
+        self.end.drain(..self.end.len().saturating_sub(END_BYTES_MAX));
     }
 }
 
@@ -88,21 +102,14 @@ impl Shared {
     /// Keeps what the pipe holds, and returns whether more can come.
     fn read(&self) -> bool {
         let mut chunk = vec![0; CHUNK_BYTES];
-        let Kept { end, log } = &mut *self.kept.locked();
-        let bytes = match (&self.reader).read(&mut chunk) {
-            Ok(0) => return false,
-            Ok(count) => &chunk[..count],
-            Err(error) => {
-                return matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted);
+        let mut kept = self.kept.locked();
+        match (&self.reader).read(&mut chunk) {
+            Ok(count) => {
+                kept.write(&chunk[..count], count == 0);
+                count > 0
             }
-        };
-        if let Some(log) = log {
-            // A full disk also fails the history, which reports it.
-            let _ = log.append(&secrets::mask_bytes(bytes));
+            Err(error) => matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted),
         }
-        end.extend(bytes);
-        end.drain(..end.len().saturating_sub(END_BYTES_MAX));
-        true
     }
 }
 
@@ -119,7 +126,7 @@ mod tests {
         let mut flood = Command::new("sh");
         flood.args(["-c", "head -c 40000000 /dev/zero; echo the end"]).stdout(output.stdio().unwrap());
         assert!(flood.status().unwrap().success());
-        let end = output.end();
+        let end = output.end().masked();
         assert!(end.ends_with("the end\n") && end.len() == END_BYTES_MAX);
         let read = |name| std::fs::read(dir.path().join(name)).unwrap();
         assert!(read("log").ends_with(b"the end\n"));

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use ordeal_base::node_id::NodeId;
+use ordeal_output::secrets::{self, Foreign};
 use regex_lite::Regex;
 use serde_json::Value as Json;
 
@@ -18,7 +19,7 @@ use super::http_request::HttpRequest;
 use super::probe_spec::{Expected, Probe};
 use super::socket::Socket;
 use super::template::Scope;
-use super::{ExternalSystem, child, excerpt};
+use super::{ExternalSystem, child};
 
 /// How long a TCP probe waits for more bytes once the reply has begun.
 const QUIET_TIME: Duration = Duration::from_millis(20);
@@ -28,7 +29,7 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// The reply of a node that could be reached.
 pub(super) struct Reply {
-    pub(super) text: String,
+    pub(super) text: Foreign,
     /// The HTTP status, exit status or answer, if it signals a failure.
     failure: Option<String>,
     expect: Option<Regex>,
@@ -65,7 +66,7 @@ impl Probe {
 
     /// Extracts the term from a reply.
     pub(super) fn term(&self, scope: &Scope<'_>, reply: &Reply) -> Option<u64> {
-        number(self.term.as_ref()?.regex(scope).ok()?.captures(&reply.text)?.get(1)?.as_str())
+        number(self.term.as_ref()?.regex(scope).ok()?.captures(reply.text.unmasked())?.get(1)?.as_str())
     }
 }
 
@@ -91,6 +92,17 @@ impl ExternalSystem {
         scope: &Scope<'_>,
         timeout: Duration,
     ) -> anyhow::Result<Reply> {
+        self.exchange(wrap, probe, node, scope, timeout).map_err(secrets::mask_error)
+    }
+
+    fn exchange(
+        &self,
+        wrap: &dyn Fn(Command) -> anyhow::Result<Command>,
+        probe: &Probe,
+        node: NodeId,
+        scope: &Scope<'_>,
+        timeout: Duration,
+    ) -> anyhow::Result<Reply> {
         let timeout = probe.timeout.map_or(timeout, |own| own.0);
         let expect = probe.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         let body = probe.body.as_ref().map(|body| scope.render(body)).transpose()?;
@@ -106,7 +118,7 @@ impl ExternalSystem {
             let value = self.query_client(node, function, body, timeout)?;
             let failure = (value == Json::Bool(false)).then(|| "the client answered".to_owned());
             return Ok(Reply {
-                text: value.as_str().map_or_else(|| value.to_string(), str::to_owned),
+                text: Foreign::new(value.as_str().map_or_else(|| value.to_string(), str::to_owned)),
                 failure,
                 expect,
             });
@@ -120,21 +132,23 @@ impl ExternalSystem {
             let (status, body) =
                 http(&mut socket, &request).with_context(|| format!("http://{address}{}", request.path()))?;
             let failure = (!(200..300).contains(&status)).then(|| format!("HTTP status {status}"));
-            return Ok(Reply { text: String::from_utf8_lossy(&body).into_owned(), failure, expect });
+            return Ok(Reply { text: Foreign::new(String::from_utf8_lossy(&body)), failure, expect });
         }
         if let Some(request) = &probe.send {
             socket.send(scope.render(request)?.as_bytes())?;
         }
-        let mut reply = Reply { text: String::new(), failure: None, expect };
+        let mut reply = Reply { text: Foreign::default(), failure: None, expect };
+        let mut received = Vec::new();
         let mut buffer = [0; 4096];
         let deadline = socket.deadline();
-        while reply.check().is_err() && reply.text.len() < REPLY_BYTES_MAX {
+        while reply.check().is_err() && received.len() < REPLY_BYTES_MAX {
             match socket.read(&mut buffer) {
-                Err(error) if reply.text.is_empty() => return Err(error).context(format!("read {address}")),
+                Err(error) if received.is_empty() => return Err(error).context(format!("read {address}")),
                 Ok(0) | Err(_) => break,
-                Ok(count) => reply.text += &String::from_utf8_lossy(&buffer[..count]),
+                Ok(count) => received.extend(&buffer[..count]),
             }
-            let quiet_time = if reply.text.ends_with('\n') { QUIET_TIME } else { MID_LINE_QUIET_TIME };
+            reply.text = Foreign::new(String::from_utf8_lossy(&received));
+            let quiet_time = if received.ends_with(b"\n") { QUIET_TIME } else { MID_LINE_QUIET_TIME };
             socket.set_deadline(deadline.min(Instant::now() + quiet_time));
         }
         Ok(reply)
@@ -146,11 +160,16 @@ impl Reply {
     pub(super) fn check(&self) -> anyhow::Result<()> {
         self.check_status()?;
         let Some(expect) = &self.expect else { return Ok(()) };
-        let matches = expect.captures(&self.text).is_some_and(|found| {
+        let matches = expect.captures(self.text.unmasked()).is_some_and(|found| {
             let pair = found.name("node").zip(found.name("leader"));
             pair.is_none_or(|(node, leader)| node.as_str() == leader.as_str())
         });
-        ensure!(matches, "the reply {} does not match {:?}", excerpt(&self.text), expect.as_str());
+        ensure!(
+            matches,
+            "the reply {} does not match {:?}",
+            self.text.excerpt(),
+            secrets::mask(expect.as_str())
+        );
         Ok(())
     }
 
@@ -167,7 +186,8 @@ impl Reply {
 
     /// Adds what the named groups of `expect` captured to the variables.
     pub(super) fn bind<'a>(&self, scope: Scope<'a>) -> Scope<'a> {
-        let Some((expect, found)) = self.expect.as_ref().and_then(|it| Some((it, it.captures(&self.text)?)))
+        let Some((expect, found)) =
+            self.expect.as_ref().and_then(|it| Some((it, it.captures(self.text.unmasked())?)))
         else {
             return scope;
         };
@@ -179,13 +199,13 @@ impl Reply {
     pub(super) fn number(&self) -> Option<u64> {
         self.check_status().ok()?;
         match &self.expect {
-            Some(expect) => number(expect.captures(&self.text)?.get(1)?.as_str()),
-            None => number(self.text.trim()),
+            Some(expect) => number(expect.captures(self.text.unmasked())?.get(1)?.as_str()),
+            None => number(self.text.unmasked().trim()),
         }
     }
 
     fn check_status(&self) -> anyhow::Result<()> {
-        self.failure.as_ref().map_or(Ok(()), |failure| anyhow::bail!("{failure}: {}", excerpt(&self.text)))
+        self.failure.as_ref().map_or(Ok(()), |failure| anyhow::bail!("{failure}: {}", self.text.excerpt()))
     }
 }
 

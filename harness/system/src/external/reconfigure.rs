@@ -14,6 +14,7 @@ use anyhow::{Context, ensure};
 use ordeal_base::node_id::NodeId;
 use ordeal_lab::machine::resolve_within;
 use ordeal_lab::net::kernel::address_of;
+use ordeal_output::secrets::mask;
 
 use super::dry_run::sample_place;
 use super::{ExternalSystem, write_all};
@@ -54,8 +55,11 @@ impl ExternalSystem {
             if set.contains(&format!("{name}={}", new.value)) {
                 changed.push(name.as_str());
             } else {
-                warnings
-                    .push(format!("{name} was {:?}, and returns to its default {:?}", old.value, new.value));
+                warnings.push(format!(
+                    "{name} was {:?}, and returns to its default {:?}",
+                    mask(&old.value),
+                    mask(&new.value)
+                ));
             }
         }
         // 2. An assignment must not be lost in a step that never runs again.

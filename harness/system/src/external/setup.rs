@@ -13,16 +13,15 @@ use ordeal_base::files;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_lab::sandbox::command::Launch;
-use ordeal_output::secrets;
-use ordeal_output::secrets::Lifetime;
+use ordeal_output::secrets::{self, Foreign};
 use serde::{Deserialize, Serialize};
 
+use super::ExternalSystem;
 use super::admin::STEP_TIMEOUT;
 use super::file::{Pattern, Program};
 use super::probe_spec::Probe;
 use super::template::Scope;
-use super::{ExternalSystem, excerpt};
-use crate::Place;
+use crate::{Place, rotating_file};
 
 /// The file of captured values in the directory of a local cluster, and in that of each of its nodes.
 pub(super) const VALUES_FILE: &str = "captured.json";
@@ -57,7 +56,7 @@ impl ExternalSystem {
             let values =
                 step.capture(&output).with_context(|| format!("[[setup]] step {}", program.display()))?;
             for (name, value) in values {
-                self.mark_captured(&name, &value);
+                self.mark_captured(&name, &value)?;
                 self.captured.locked().insert(name, value);
             }
             // A server may reveal a key only once, so it is saved before the next step can fail.
@@ -136,10 +135,18 @@ impl ExternalSystem {
     }
 
     /// Keeps a captured value out of results. A port or a name that the file itself has is no secret.
-    pub(super) fn mark_captured(&self, name: &str, value: &str) {
-        if !self.file.stored.contains(value) {
-            secrets::mark(|marks| marks.secret(name, value, Lifetime::Process));
+    pub(super) fn mark_captured(&self, name: &str, value: &str) -> anyhow::Result<()> {
+        if self.file.stored.contains(value) {
+            return Ok(());
         }
+        secrets::capture(name, value, &rotating_file::opened_logs())
+            .context("remove a captured value from the logs")
+    }
+
+    /// Returns whether set-up has yet to capture a value, which a node may be printing meanwhile.
+    pub fn awaits_captures(&self) -> bool {
+        let captured = self.captured.locked();
+        self.file.setup.iter().flat_map(Program::captured_names).any(|name| !captured.contains_key(name))
     }
 
     /// Returns the scope of the next step, if this one succeeds.
@@ -169,13 +176,13 @@ impl Program {
     }
 
     /// Returns what each group of `expect` captures from the step's output, which must match.
-    pub(super) fn capture(&self, output: &str) -> anyhow::Result<BTreeMap<String, String>> {
+    pub(super) fn capture(&self, output: &Foreign) -> anyhow::Result<BTreeMap<String, String>> {
         let mut values = BTreeMap::new();
         let Some(Pattern(expect)) = &self.expect else { return Ok(values) };
-        let found = expect.captures(output).with_context(|| {
+        let found = expect.captures(output.unmasked()).with_context(|| {
             format!(
                 "its output {} does not match {:?}\nhint: check `expect`",
-                excerpt(output),
+                output.excerpt(),
                 expect.as_str()
             )
         })?;

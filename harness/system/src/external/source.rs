@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use ordeal_output::exit::Explanation;
-use ordeal_output::secrets::{require, restore_table};
+use ordeal_output::secrets::{mask, require};
 
 use super::file::SystemFile;
+use super::secrets::restore_table;
 use super::{FILE_NAME, InvalidFile, PRESETS, compose};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -64,5 +65,5 @@ pub(super) fn explain(error: &anyhow::Error, name: &str, is_compose: bool) -> an
         true => "\nhint: docs/containers.md describes what a compose file may contain",
         false => "\nhint: docs/systems.md describes the keys of a system file",
     };
-    anyhow!("{error:#}{hint}").context(InvalidFile(name.to_owned()))
+    anyhow!("{}{hint}", mask(&format!("{error:#}"))).context(InvalidFile(name.to_owned()))
 }

@@ -11,6 +11,7 @@ use anyhow::{Context, anyhow, ensure};
 use ordeal_base::node_id::NodeId;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::machine::{Entry, publish_names};
+use ordeal_output::secrets::Foreign;
 
 use super::output::Output;
 use super::roles::Condition;
@@ -205,7 +206,7 @@ impl ExternalSystem {
         command: std::process::Command,
         program: &std::ffi::OsStr,
         node_logs: &dyn Fn() -> String,
-    ) -> anyhow::Result<String> {
+    ) -> anyhow::Result<Foreign> {
         let result = child::run(command, self.start_timeout());
         result.map_err(|error| anyhow!("{error:#}{}", node_logs())).with_context(|| {
             let program = program.display();

@@ -39,7 +39,7 @@ impl ExternalSystem {
             let regex = pattern.regex(&scope)?;
             let found =
                 secrets::restore(&output()).lines().any(|line| !is_marker(line) && regex.is_match(line));
-            ensure!(found, "no line of its output matches {:?}", regex.as_str());
+            ensure!(found, "no line of its output matches {:?}", secrets::mask(regex.as_str()));
             return Ok(());
         }
         self.run_probe(probe, node, &scope, PROBE_TIMEOUT)?.check()

@@ -16,6 +16,7 @@ use std::time::Instant;
 
 use ordeal_base::node_id::NodeId;
 use ordeal_history::{Answer, Call, Claim};
+use ordeal_output::secrets;
 pub use serde_json::{Value, json};
 
 pub use self::emulation::{Emulation, Keys};
@@ -167,10 +168,10 @@ impl Completion {
         matches!(self, Completion::Ok(_) | Completion::Answered(..))
     }
 
-    /// Classifies a client's error, which is unknown unless it is a `Rejected`.
+    /// Classifies a client's error, which is unknown unless it is a `Rejected`, and masks it.
     #[must_use]
     pub fn of_error(error: &anyhow::Error) -> Completion {
-        let reason = format!("{error:#}");
+        let reason = secrets::mask(&format!("{error:#}")).into_owned();
         if error.is::<Rejected>() { Completion::Failed(reason) } else { Completion::Unknown(reason) }
     }
 }

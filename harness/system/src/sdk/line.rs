@@ -1,6 +1,7 @@
 //! Parses one line of the Antithesis SDK protocol, version 1.1.
 
 use ordeal_history::display::{printable, shortened};
+use ordeal_output::secrets;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -177,5 +178,5 @@ impl Report {
 }
 
 fn bounded(text: &str, chars_max: usize) -> String {
-    printable(&shortened(text, chars_max))
+    printable(&shortened(&secrets::mask(text), chars_max))
 }

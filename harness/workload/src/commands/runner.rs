@@ -14,7 +14,7 @@ use ordeal_base::mask::without_colours;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::text::{head, printable, quote_tail};
 use ordeal_base::threads::Lock;
-use ordeal_output::secrets;
+use ordeal_output::secrets::{self, SECRET_BYTES_MAX};
 use ordeal_output::waits::Waits;
 use ordeal_system::external::child::Group;
 use ordeal_system::external::commands::{Kind, TestCommand};
@@ -187,15 +187,17 @@ impl Runner {
         let streams = [Stdio::null(), stdout?.into(), stderr?.into()];
         let process = Group::spawn_at(self.system().speed(), &mut process, streams)?;
 
-        let mut streams = paths.map(|path| (Tail::new(path, LINE_BYTES_MAX), VecDeque::new()));
+        let mut streams =
+            paths.map(|path| (Tail::new(path, LINE_BYTES_MAX + SECRET_BYTES_MAX), VecDeque::new()));
         let mut read = |is_last| {
             for (tail, last) in &mut streams {
                 tail.read(is_last, &mut |line| {
-                    let line =
-                        without_colours(String::from_utf8_lossy(&secrets::mask_bytes(line)).trim_end());
+                    let line = without_colours(String::from_utf8_lossy(line).trim_end());
+                    let line = secrets::mask(&line);
+                    let line = &line[..line.floor_char_boundary(LINE_BYTES_MAX)];
                     if !line.is_empty() && !line.starts_with(SDK_GREETING) {
                         log(&format!("{label}: {line}"));
-                        last.push_back(printable(&line));
+                        last.push_back(printable(line));
                         last.drain(..last.len().saturating_sub(TRACE_LINES_MAX));
                     }
                 });

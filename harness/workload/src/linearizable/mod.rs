@@ -14,6 +14,7 @@ use ordeal_history::display::{Excerpts, Status, counted, moment, printable};
 use ordeal_history::formats::{JsonValue, UntypedOperation};
 use ordeal_history::linear::{Decision, Entry, Limit, Limits, Model, Stuck, decide};
 use ordeal_history::{Budget, Verdict};
+use ordeal_output::secrets;
 use ordeal_system::op::{Completion, Op, Value};
 
 use self::counterexample::{Counterexample, apply};
@@ -287,6 +288,7 @@ fn explain<S: Specification>(
             values.push(result.clone());
         }
     }
+    let values = Vec::from_iter(values.iter().map(|value| secrets::mask(value).into_owned()));
     let excerpts = Excerpts::new(values.iter().map(String::as_str), "", VALUE_CHARS);
 
     let culprit = cited.first().map_or_else(|| "the history".to_owned(), |first| describe(first, &excerpts));
@@ -297,12 +299,14 @@ fn explain<S: Specification>(
     if let (Some(Expectation { state, expected }), Some(culprit)) = (&expectation, stuck.culprit) {
         let id = key.operations[culprit].id;
         let answer = match expected {
-            Expected::Result(result) => format!("gives #{id} the result {}", excerpts.cut(result)),
+            Expected::Result(result) => {
+                format!("gives #{id} the result {}", excerpts.cut(&secrets::mask(result)))
+            }
             Expected::Refusal(Some(reason)) => format!("does not allow #{id}: {reason}"),
             Expected::Refusal(None) => format!("does not allow #{id}"),
         };
         let length = counted(stuck.order.len(), "operation");
-        let state = printable(&excerpts.cut(state));
+        let state = printable(&excerpts.cut(&secrets::mask(state)));
         analysis.explanation.push(format!(
             "the longest legal order has {length} and ends in the state {state}, where the model {answer}"
         ));
@@ -314,7 +318,7 @@ fn describe(operation: &UntypedOperation, excerpts: &Excerpts<'_>) -> String {
     let UntypedOperation { id, client, function, key, argument, result, invoked_ns, node, .. } = operation;
     let shown = |prefix: &str, value: &JsonValue| match value {
         JsonValue::Null => String::new(),
-        value => format!("{prefix}{}", excerpts.cut(&value.to_string())),
+        value => format!("{prefix}{}", excerpts.cut(&secrets::mask(&value.to_string()))),
     };
     let result = if operation.status != Status::Ok || operation.is_echo {
         String::new()

@@ -15,6 +15,7 @@ use ordeal_base::latch::Latch;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_lab::router::{Origin, Reply, Request, Router};
+use ordeal_output::secrets;
 use ordeal_plan::FaultKind;
 use ordeal_system::maelstrom::stray_reply;
 use ordeal_system::op::{Completion, Op};
@@ -277,7 +278,7 @@ impl Driver {
             }
             Some(Reply::Answer(body, origin)) => reply::check(&open.operation, &body).map_err(|problem| {
                 let problem = format!("sent a malformed reply to `{}`: {problem}", open.operation.f);
-                origin.error(&problem, &reply::schema(&open.operation))
+                origin.error(&secrets::mask(&problem), &reply::schema(&open.operation))
             }),
             Some(Reply::Refused) => Ok(unanswered(Completion::Failed(NODE_DOWN.to_owned()))),
             Some(Reply::Lost) if self.stops_nodes => {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_base::text::{printable, quote_tail};
 use ordeal_lab::clocks::Speed;
+use ordeal_output::secrets;
 use ordeal_system::external::child::{LineProcess, REPLY_TIMEOUT};
 use ordeal_system::external::output::Output;
 use ordeal_system::external::{child, excerpt};
@@ -66,7 +67,7 @@ impl Connection {
                 return Ok(Transition::Error(format!(
                     "failed on {}{}",
                     excerpt(request),
-                    quote_tail(&error)
+                    quote_tail(&secrets::mask(&error))
                 )));
             }
             Err(error) if error.is::<Exited>() => error,
@@ -93,9 +94,9 @@ impl Connection {
         ensure!(now < self.end, OutOfTime);
         let deadline = now + self.reply_timeout;
         let problem = match self.process.request_reply(&request, deadline.min(self.end)) {
-            Ok(line) => match parse(&line) {
+            Ok(line) => match parse(line.unmasked()).map_err(secrets::mask_error) {
                 Ok(reply) => return Ok(reply),
-                Err(error) => format!("printed {}: {}", excerpt(&line), printable(&error.to_string())),
+                Err(error) => format!("printed {}: {}", line.excerpt(), printable(&error.to_string())),
             },
             Err(error) => match error.kind() {
                 io::ErrorKind::TimedOut if self.end < deadline => bail!(OutOfTime),
@@ -115,7 +116,7 @@ impl Connection {
             Some(line) => {
                 bail!(
                     "printed more than one line for a request; left over: {}{}",
-                    excerpt(&line),
+                    line.excerpt(),
                     self.stderr()
                 )
             }
@@ -129,7 +130,7 @@ impl Connection {
     }
 
     fn stderr(&self) -> String {
-        quote_tail(&self.log.end())
+        self.log.end().quoted_tail()
     }
 }
 

@@ -21,6 +21,7 @@ use ordeal_history::display::Status;
 use ordeal_history::formats::{JsonValue, UntypedOperation};
 use ordeal_history::linear::Model;
 use ordeal_history::{Budget, Verdict};
+use ordeal_output::secrets;
 
 use self::connection::{Connection, OutOfTime, step_error};
 use self::program::Program;
@@ -236,7 +237,9 @@ impl<'a> Specification for Session<'a> {
         let mut expected = Expected::Refusal(None);
         for text in state.texts.iter() {
             match &*state.answer(text, call, Some(returned)) {
-                Transition::Refused(Some(reason)) => expected = Expected::Refusal(Some(printable(reason))),
+                Transition::Refused(Some(reason)) => {
+                    expected = Expected::Refusal(Some(printable(&secrets::mask(reason))));
+                }
                 _ if state.texts.len() > 1 => {}
                 _ => {
                     if let Transition::Next { result: Some(result), .. } = &*state.answer(text, call, None) {

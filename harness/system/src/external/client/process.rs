@@ -11,15 +11,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ordeal_base::text::{printable, quote_tail};
+use ordeal_base::text::printable;
 use ordeal_history::{Answer, Call};
 use ordeal_lab::clocks::Speed;
+use ordeal_output::secrets;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
 use super::{NodeClient, reject, unsupported};
 use crate::external::child::LineProcess;
-use crate::external::excerpt;
 use crate::external::output::Output;
 use crate::op::{Completion, Keys, Op, check_integers};
 
@@ -69,7 +69,7 @@ pub(crate) struct ProcessClient {
 impl Shared {
     /// Returns the last lines of the clients' stderr, for an error message.
     pub(crate) fn log_tail(&self) -> String {
-        self.log.get().map(|log| quote_tail(&log.end())).unwrap_or_default()
+        self.log.get().map(|log| log.end().quoted_tail()).unwrap_or_default()
     }
 }
 
@@ -83,7 +83,7 @@ impl ProcessClient {
             format!(
                 "invalid reply from the client to {}: {description}{}\n\
                  hint: print one line like {{\"id\": {}, \"type\": \"ok\"}} per request, and log to stderr",
-                printable(&request.to_string()),
+                printable(&secrets::mask(&request.to_string())),
                 self.shared.log_tail(),
                 self.last_id
             )
@@ -125,8 +125,9 @@ impl Transport for ProcessClient {
             }
         })?;
         self.shared.has_replied.store(true, Ordering::Relaxed);
-        let completion = decode(&line, self.last_id, op)
-            .map_err(|error| self.protocol_error(&request, &format!("{}: {error}", excerpt(&line))))?;
+        let completion = decode(line.unmasked(), self.last_id, op)
+            .map_err(secrets::mask_error)
+            .map_err(|error| self.protocol_error(&request, &format!("{}: {error}", line.excerpt())))?;
         self.running = Some(running);
         match completion {
             Completion::Failed(reason) => reject(reason),

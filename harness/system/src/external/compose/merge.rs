@@ -9,7 +9,6 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use ordeal_base::text::quote_tail;
 use regex_lite::Regex;
 use serde_json::Value;
 
@@ -91,9 +90,9 @@ impl Compose {
         let stderr = crate::external::output::Output::new()?;
         command.arg("config").args(flags).envs(assigned).stdin(Stdio::null()).stdout(stdout.try_clone()?);
         let status = child::wait(&mut command, &stderr, TIMEOUT, &|| check_size(&stdout))?;
-        ensure!(status.success(), "failed with {status}{}", quote_tail(&stderr.end()));
+        ensure!(status.success(), "failed with {status}{}", stderr.end().quoted_tail());
         // Docker doubles every dollar sign, even in keys.
-        Ok(Output { document: read_all(&mut stdout)?.replace("$$", "$"), warnings: stderr.end() })
+        Ok(Output { document: read_all(&mut stdout)?.replace("$$", "$"), warnings: stderr.end().masked() })
     }
 
     fn command(&self) -> Command {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ordeal_base::text::printable;
 use ordeal_history::display::shell_word;
+use ordeal_output::secrets;
 
 use super::project::Project;
 use super::service::Service;
@@ -50,7 +51,7 @@ pub(super) fn warnings(project: &Project, services: &[Service]) -> Vec<String> {
     if !capabilities.is_empty() {
         lines.push(format!("`cap_add` has no effect: {}", join(&capabilities)));
     }
-    lines.iter().map(|line| printable(line)).collect()
+    lines.iter().map(|line| printable(&secrets::mask(line))).collect()
 }
 
 /// Returns how to get the images that the project builds, if it builds any.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_base::text::printable;
-use ordeal_output::secrets::{Lifetime, Marks};
+use ordeal_output::secrets::Marks;
 use serde_json::Value;
 
 use super::env_file::{self, Assigned, Format};
@@ -120,7 +120,7 @@ impl Variables {
         };
         for name in declared {
             if let Some(value) = value_of(name) {
-                marks.secret(name, value, Lifetime::Kept);
+                marks.secret(name, value);
             }
         }
         for name in self.looked_up.borrow().iter().chain(self.from_files.keys()) {
