@@ -45,6 +45,7 @@ mod loss;
 mod maelstrom;
 mod manual_faults;
 mod mapreduce;
+mod masked_nights;
 mod masking;
 mod members;
 mod misread;
