@@ -56,7 +56,7 @@ jobs:
           SHARD: ${{ matrix.shard }}/${{ strategy.job-total }}
         run: exec ./ordeal nightly --budget 5h --max-disk 2GiB --shard "$SHARD"
       # An artifact drops hidden files, empty directories and modes, which disk images need. An archive keeps them.
-      # If the job was killed, work/ has runs whose secrets were not masked yet.
+      # work/ has only unfinished runs, which are private to their owner.
       - name: Pack the results
         if: always()
         run: tar -cSf results.tar --anchored --exclude=ordeal-nightly/work ordeal-nightly
