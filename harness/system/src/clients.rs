@@ -6,6 +6,7 @@ use anyhow::bail;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
 use ordeal_history::{Call, Outcome};
+use ordeal_output::secrets;
 
 use super::SystemClient;
 use crate::op::{Client, Completion, Keys, Op, reject};
@@ -27,7 +28,8 @@ pub struct KeyValueClient {
     node: Option<NodeId>,
 }
 
-/// Stays with one node until an operation does not succeed, then sends the next operation to the next node.
+/// Stays with one node until an operation does not succeed, then sends the next operation to the next node. The errors
+/// of all foreign clients enter here, and are masked.
 pub struct RoundRobin {
     clients: Vec<(NodeId, Box<dyn Client>)>,
     first: usize,
@@ -80,7 +82,7 @@ impl Client for RoundRobin {
         let mut completion = client.invoke(op, deadline);
         self.answered = completion.is_ok().then(|| client.node().unwrap_or(*node));
         if let Completion::Failed(reason) | Completion::Unknown(reason) = &mut completion {
-            *reason = printable(&format!("{node}: {reason}"));
+            *reason = printable(&format!("{node}: {}", secrets::mask(reason)));
             self.current = (self.current + 1) % self.clients.len();
         }
         completion
@@ -100,5 +102,27 @@ impl Client for RoundRobin {
 
     fn return_to_first_node(&mut self) -> bool {
         std::mem::replace(&mut self.current, self.first) != self.first
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Refusing(String);
+
+    impl Client for Refusing {
+        fn invoke(&mut self, _: &Op, _: Instant) -> Completion {
+            Completion::Failed(self.0.clone())
+        }
+    }
+
+    #[test]
+    fn the_error_of_any_client_is_masked_before_it_is_shortened() {
+        let secret = "Rr4".repeat(200);
+        secrets::mark(|marks| marks.secret("A", &secret));
+        let mut client = RoundRobin::new(vec![(NodeId(1), Box::new(Refusing(secret.clone())))], NodeId(1));
+        let completion = client.invoke(&Op::new("read", ()), Instant::now());
+        assert_eq!(completion, Completion::Failed(format!("n1: {}", secrets::mask(&secret))));
     }
 }

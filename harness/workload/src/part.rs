@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use ordeal_base::threads::Lock;
 use ordeal_history::Recorder;
+use ordeal_output::secrets;
 use ordeal_plan::{Mix, Options, Settings};
 use ordeal_system::op::{Client, Completion, DEPTH_MAX, Op, is_storable};
 use ordeal_system::{ClientSetup, RoundRobin, Routing, System};
@@ -52,7 +53,7 @@ impl Part {
         let (settings, options, features) =
             (settings.clone(), options.clone(), system.capabilities().features);
         let setup = Setup { settings, features, options, dir: dir.to_owned(), markers: Arc::default() };
-        let generator = entry.workload().generator(&setup)?;
+        let generator = entry.workload().generator(&setup).map_err(secrets::mask_error)?;
         Ok(Part::of(entry, setup, generator, Arc::clone(system), members, recorder))
     }
 
@@ -97,7 +98,7 @@ impl Part {
 
     pub(super) fn next(&self, mut context: Context<'_>) -> anyhow::Result<Op> {
         context.count = self.drawn.fetch_add(1, Ordering::Relaxed);
-        let op = self.generator.locked().next(&mut context)?;
+        let op = self.generator.locked().next(&mut context).map_err(secrets::mask_error)?;
         self.adopt(op)
     }
 
@@ -111,7 +112,8 @@ impl Part {
     }
 
     pub(super) fn final_reads(&self) -> anyhow::Result<Vec<Op>> {
-        self.generator.locked().final_reads()?.into_iter().map(|op| self.adopt(op)).collect()
+        let reads = self.generator.locked().final_reads().map_err(secrets::mask_error)?;
+        reads.into_iter().map(|op| self.adopt(op)).collect()
     }
 
     pub(super) fn final_op(&self, client: usize) -> anyhow::Result<Option<(Op, Duration)>> {

@@ -16,7 +16,6 @@ use std::time::Instant;
 
 use ordeal_base::node_id::NodeId;
 use ordeal_history::{Answer, Call, Claim};
-use ordeal_output::secrets;
 pub use serde_json::{Value, json};
 
 pub use self::emulation::{Emulation, Keys};
@@ -168,10 +167,10 @@ impl Completion {
         matches!(self, Completion::Ok(_) | Completion::Answered(..))
     }
 
-    /// Classifies a client's error, which is unknown unless it is a `Rejected`, and masks it.
+    /// Classifies a client's error, which is unknown unless it is a `Rejected`.
     #[must_use]
     pub fn of_error(error: &anyhow::Error) -> Completion {
-        let reason = secrets::mask(&format!("{error:#}")).into_owned();
+        let reason = format!("{error:#}");
         if error.is::<Rejected>() { Completion::Failed(reason) } else { Completion::Unknown(reason) }
     }
 }
