@@ -1,7 +1,7 @@
 //! Finds secrets in bytes: as they are, with any of their characters escaped, and within Base64.
 //!
-//! No encoder escapes an ASCII letter or a digit. So the longest run of those is a secret's *anchor*. One automaton finds
-//! all anchors, and the rest of the secret is then compared with the bytes on both sides.
+//! No encoder escapes an ASCII letter or a digit. So the end of the longest run of those is a secret's *anchor*. One
+//! automaton finds all anchors, and the rest of the secret is then compared with the bytes on both sides.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -17,6 +17,8 @@ use super::{placeholder, spellings};
 pub const SECRET_BYTES_MAX: usize = 64 << 10;
 /// A shorter word or number is often part of another by chance.
 const DISTINCT_BYTES_MIN: usize = 8;
+/// A longer anchor would only make the automaton larger.
+const ANCHOR_BYTES_MAX: usize = 10;
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
@@ -55,7 +57,7 @@ impl Matcher {
     pub(super) fn new(secrets: Vec<Secret>) -> Matcher {
         let mut anchors = Vec::new();
         let mut forms = Vec::new();
-        let mut spellings = HashMap::new();
+        let mut spellings = HashMap::from_iter(('\0'..='\x7f').map(|letter| (letter, spellings::of(letter))));
         for (secret, Secret { value, .. }) in secrets.iter().enumerate() {
             let mut add = |anchor: &[u8], before: &str, after: &str| {
                 anchors.push(anchor.to_vec());
@@ -70,13 +72,14 @@ impl Matcher {
                 texts.extend((0..3).map(|offset| base64_within(value, offset)));
             }
             for text in texts {
-                for letter in text.chars() {
+                for letter in text.chars().filter(|letter| !letter.is_ascii()) {
                     spellings.entry(letter).or_insert_with(|| spellings::of(letter));
                 }
                 let runs = text.split(|letter: char| !letter.is_ascii_alphanumeric());
                 if let Some(run) = runs.filter(|run| !run.is_empty()).max_by_key(|run| run.len()) {
-                    let (before, after) = text.split_once(run).expect("it is a part of the text");
-                    add(run.as_bytes(), before, after);
+                    let anchor = &run[run.len().saturating_sub(ANCHOR_BYTES_MAX)..];
+                    let (before, after) = text.split_once(anchor).expect("it is a part of the text");
+                    add(anchor.as_bytes(), before, after);
                 } else if let Some(first) = text.chars().next() {
                     for spelling in &spellings[&first] {
                         add(spelling.as_bytes(), "", &text[first.len_utf8()..]);
