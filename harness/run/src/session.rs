@@ -185,12 +185,14 @@ impl<'a> Session<'a> {
         // Those of the session come first.
         facts.problems.splice(..0, self.problems.locked().clone());
         let wait = self.screen.waits.begin("the checker");
-        let mut concluded = conclude(&self.dir, facts, budget, &|progress| {
+        let concluded = conclude(&self.dir, facts, budget, &|progress| {
             wait.set(&format!(
                 "the checker, which has done {} of {} keys",
                 progress.keys_done, progress.keys
             ));
-        })?;
+        });
+        // The checker's error matters more than one in sharing.
+        let mut concluded = concluded.inspect_err(|_| drop(self.share(false)))?;
         wait.set("the report");
         let covered = coverage.map_or(Ok(()), |(mut coverage, expected)| {
             ordeal_results::verdict::coverage::complete(&mut coverage, &concluded);

@@ -59,7 +59,7 @@ pub(crate) fn simpler(schedule: &Schedule, usual: &UsualParameters) -> Vec<Candi
         {
             let assignment = format!("{name}={usual_value}");
             add(secrets::mask_assignment(&assignment), &|schedule| {
-                schedule.options.set[position].clone_from(&assignment)
+                schedule.options.set[position].clone_from(&assignment);
             });
         }
     }
