@@ -105,7 +105,17 @@ fn a_night_is_shown_as_it_is_and_its_runs_are_followed_to_their_end() {
     let newest = newest.unwrap();
     let mut record = json(&fs::read_to_string(&newest).unwrap());
     record["state"] = json!("running");
-    fs::write(newest, record.to_string()).unwrap();
+    fs::write(&newest, record.to_string()).unwrap();
     let page = server.get("/ordeal-nightly/index.html", 200);
     assert!(page.contains("killed before its end") && !page.contains("Running"), "{page}");
+
+    // Of two nights that began in one second, the newer is listed first.
+    for path in fixture.list("ordeal-nightly/nights") {
+        let mut record = json(&fs::read_to_string(&path).unwrap());
+        record["started_ms"] = json!(1_800_000_000_000 + i64::from(path == newest));
+        fs::write(path, record.to_string()).unwrap();
+    }
+    let list = Server::spawn(fixture.command("serve --port 0")).get("/?kind=night", 200);
+    let position = |link: &str| list.find(link).expect(link);
+    assert!(position("/ordeal-nightly/index.html") < position("/ordeal-nightly/pages/"), "{list}");
 }

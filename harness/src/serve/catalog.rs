@@ -287,6 +287,8 @@ impl Entry {
             newest.page.clone_from(&self.page);
             newest.canaries = records.iter().flat_map(Record::canary_ids).cloned().collect();
         }
+        // The list has the newest first, and keeps this order among nights that began in the same second.
+        entries.reverse();
         Some(entries)
     }
 
