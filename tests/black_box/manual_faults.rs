@@ -142,7 +142,8 @@ fn a_power_loss_of_redis_loses_what_was_not_synced_and_its_schedule_replays() {
     let redis = |command: &str| {
         let mut stream = TcpStream::connect(cluster.status()[0]["address"].as_str().unwrap()).unwrap();
         write!(stream, "{command}\r\n").unwrap();
-        BufReader::new(stream).lines().next().unwrap().unwrap()
+        // Until Redis listens, the forwarded port closes without a reply.
+        BufReader::new(stream).lines().next().and_then(Result::ok).unwrap_or_default()
     };
     for command in
         ["CONFIG SET appendfsync always", "SET synced 1", "CONFIG SET appendfsync no", "SET unsynced 1"]
