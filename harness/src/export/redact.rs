@@ -25,7 +25,7 @@ const HOME_PARENTS: [&str; 2] = ["/home/", "/Users/"];
 const REMOVED: &str = "REMOVED";
 /// Begins the checksum at the end of a history's line. A line without one is valid too.
 const CHECKSUM: &str = ",\"crc\":";
-/// What is left of a secret beside the `…` of a shortened text counts from this length on.
+/// The shortest fragment of a secret that is redacted next to the `…` of a truncated text.
 const FRAGMENT_BYTES_MIN: usize = 6;
 
 /// The texts to replace, the longest first.

@@ -38,10 +38,14 @@ pub fn restore_json(json: &str) -> Cow<'_, str> {
         return Cow::Borrowed(json);
     }
     change_scalars(json, |scalar, is_string| {
-        let id = scalar.strip_prefix(NUMBER_PREFIX).filter(|_| !is_string);
-        let number = id.and_then(|id| REGISTRY.locked().replaced.get(id).cloned());
-        let number = number.filter(|digits| digits.iter().all(u8::is_ascii_digit));
-        number.map_or_else(|| restore(scalar).into_owned(), String::from_utf8_lossy_owned)
+        if !is_string
+            && let Some(id) = scalar.strip_prefix(NUMBER_PREFIX)
+            && let Some(digits) = REGISTRY.locked().replaced.get(id)
+            && digits.iter().all(u8::is_ascii_digit)
+        {
+            return String::from_utf8_lossy(digits).into_owned();
+        }
+        restore(scalar).into_owned()
     })
 }
 

@@ -187,7 +187,7 @@ pub(super) fn may_be_token(value: &str) -> bool {
         && !value.starts_with('-')
 }
 
-/// Returns whether a secret can be told from ordinary text. `public_words` are the names of users, hosts and images.
+/// Returns whether a secret differs from ordinary text. `public_words` are the names of users, hosts and images.
 pub(super) fn can_be_hidden(value: &[u8], public_words: &BTreeSet<String>) -> bool {
     let text = String::from_utf8_lossy(value);
     let mut ordinary = SWITCHES.iter().chain(&WELL_KNOWN).chain(&METHODS);
