@@ -20,6 +20,12 @@ macro_rules! settings {
         }
 
         impl $name {
+            /// Returns the values of all fields, from which their flags are written.
+            pub fn fields(&self) -> Vec<$crate::flags::Field> {
+                let $name { $($field),* } = self;
+                $crate::fields![$($field),*]
+            }
+
             fn merge(self, other: $name) -> $name {
                 $name { $($field: $merge(self.$field, other.$field),)* }
             }

@@ -15,6 +15,7 @@ pub mod entry;
 mod event_trigger;
 mod fault;
 pub mod faults;
+pub mod flags;
 mod generate;
 pub mod headings;
 pub mod injectable;

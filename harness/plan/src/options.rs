@@ -376,6 +376,17 @@ impl Options {
         assignments
     }
 
+    /// Returns the same settings with placeholders for their secrets.
+    #[must_use]
+    pub fn masked(self) -> Options {
+        Options {
+            set: masked_assignments(&self.set),
+            node_args: masked_arguments(&self.node_args),
+            upgrade_from: masked_version(&self.upgrade_from).map(PathBuf::from),
+            ..self
+        }
+    }
+
     /// A workload that a system file or a test may define is printed beside those, and any other beside its load.
     fn replaceable_workload(&self) -> Option<String> {
         text(&self.workload.as_ref().filter(|name| !name.is_reserved()))

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::after_failure::AfterFailure;
+use crate::request::AfterFailure;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
 use ordeal_base::threads::{Lock, concurrently};

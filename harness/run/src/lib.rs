@@ -12,7 +12,6 @@
 
 #![expect(missing_docs, reason = "private to the workspace")]
 
-pub mod after_failure;
 pub mod amend;
 mod assertions;
 mod audit;
@@ -32,7 +31,7 @@ mod observation;
 pub mod perform;
 mod record;
 pub mod recovery;
-pub mod repeats;
+pub mod request;
 pub mod session;
 pub mod spec;
 mod states;
@@ -62,11 +61,11 @@ use ordeal_system::{NodeRole, System};
 use ordeal_workload::registry;
 use ordeal_workload::registry::Entry;
 
-use self::after_failure::AfterFailure;
 pub use self::capabilities::capabilities;
 use self::confined::confine;
 use self::keep_up::{Finished, KeepUp};
 use self::monitor::Monitor;
+use self::request::AfterFailure;
 use self::session::Session;
 use self::transport::Transport;
 use crate::spec::{Checks, Target, TestSpec};
@@ -154,7 +153,7 @@ pub(crate) fn execute_here(
         workloads,
         monitor: Monitor::default(),
         early_violation: OnceLock::new(),
-        after_failure: AfterFailure::from_environment(),
+        after_failure: spec.guidance.after_failure,
         collector: OnceLock::new(),
         coverage: Mutex::new(Coverage { roles, speed, conditions, ..Coverage::default() }),
         executed_episodes: Mutex::default(),

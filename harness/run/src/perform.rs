@@ -24,12 +24,12 @@ use ordeal_workload::registry::Entry;
 use ordeal_workload::{Clients, Load, Part, Stopped, Tally};
 
 use super::Run;
-use super::after_failure::AfterFailure;
 use super::audit::Audit;
 use super::durability::Baseline;
 use super::monitor::invariants::have_converged;
 use super::nemesis::admin::Pending;
 use super::nemesis::schedule::heal;
+use super::request::AfterFailure;
 use super::transport::Start;
 
 /// How long a run that was interrupted waits for its cluster to recover.

@@ -21,7 +21,8 @@ use ordeal_output::secrets;
 use ordeal_plan::headings::SYSTEM;
 use ordeal_plan::{FaultKind, FaultSelection, Options, Schedule, Strategy};
 use ordeal_results::artifacts::Store;
-use ordeal_run::spec::{Adapter, Checks, Environment, Request, TestSpec};
+use ordeal_run::request::RunRequest;
+use ordeal_run::spec::{Adapter, Environment, LoadedRequest, TestSpec};
 use ordeal_system::external::FILE_NAME;
 
 use super::output::{print, print_json};
@@ -198,19 +199,14 @@ impl CrashTestArgs {
         }
     }
 
-    fn cluster_request(&self, nodes: u32) -> Result<Request, Failure> {
+    fn cluster_request(&self, nodes: u32) -> Result<LoadedRequest, Failure> {
         let mut flags = self.flags();
         flags.nodes = Some(nodes);
         flags.strategy = Some(Strategy::Aimed);
         flags.confined = Some(true);
         flags.audit_time = self.time.or(Some(TIME_DEFAULT));
-        Ok(Request {
-            flags,
-            schedule: None,
-            faults: FaultSelection::of([FaultKind::Kill, FaultKind::Power]),
-            checks: Checks::default(),
-            environment: Environment::at(self.store.store.clone()),
-        })
+        let faults = Some(FaultSelection::of([FaultKind::Kill, FaultKind::Power]));
+        RunRequest { faults, ..RunRequest::of(flags) }.load(self.store.store.clone())
     }
 
     /// Resolves the settings. Flags override those of a kept image, so that a fix can be tried.

@@ -12,7 +12,7 @@ use ordeal_history::display::shell_word;
 use ordeal_output::progress::say;
 use ordeal_plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number};
 use ordeal_plan::{FaultKind, FaultSelection, FaultSupport, KEYS_MAX, Options, Strategy, WorkloadName};
-use ordeal_run::spec::{Checks, Environment, Request};
+use ordeal_run::request::RunRequest;
 use ordeal_system::maelstrom::check_executable;
 use ordeal_workload::registry;
 
@@ -116,9 +116,9 @@ struct JepsenFlags {
 pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &MaelstromArgs) -> CommandResult {
     let (flags, faults) = args.settings()?;
     for number in 0..args.test_count {
-        let (mut flags, environment) = (flags.clone(), Environment::at(args.store.store.clone()));
-        flags.seed = args.seed.map(|seed| seed.wrapping_add(number));
-        let request = Request { flags, schedule: None, faults, checks: Checks::default(), environment };
+        let mut request = RunRequest { faults: Some(faults), ..RunRequest::of(flags.clone()) };
+        request.options.seed = args.seed.map(|seed| seed.wrapping_add(number));
+        let request = request.load(args.store.store.clone())?;
         let code = execute_request(request, &args.output, |text| args.reword_hints(&text))?;
         if code != ExitCode::SUCCESS {
             return Ok(code);

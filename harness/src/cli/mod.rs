@@ -25,7 +25,6 @@ mod report;
 mod run;
 mod scenarios;
 mod serve;
-mod settings;
 mod show;
 mod shrink;
 mod stream;

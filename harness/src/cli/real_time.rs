@@ -19,10 +19,10 @@ use ordeal_plan::{Schedule, has_episodes, timed_families};
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{RealTimeReplay, Recurrence, Store, Summary};
 use ordeal_run::amend::add_real_time_replay;
+use ordeal_run::spec::TestSpec;
 
 use super::replay::{describe, load};
 use crate::nightly::skipped_replays;
-use crate::run::child::{ALL_FAILURES, SKIP_REPLAY_VARIABLE};
 use crate::run::pool::Pool;
 use crate::run::replay::REAL_TIME_DIR;
 use crate::shrink::suspected_schedules;
@@ -38,9 +38,11 @@ const REPLAYS_MAX: usize = 3;
 
 /// Replays the failure of a run at this speed, if it needs that, and revises its summary. An error or an interrupt
 /// leaves the verdict as it is.
-pub(super) fn replay_failure(result: &mut RunResult, speed: Speed, net: NetChoice) {
+pub(super) fn replay_failure(result: &mut RunResult, spec: &TestSpec) {
+    let (speed, net) = (spec.options.speed(), spec.environment.net);
+    let is_skipped = skipped_replays::contains(&spec.guidance.skipped_replays, &result.problems);
     let is_interrupted = || Interrupt::watch(Arc::new(Latch::new())).is_ok_and(|it| it.is_requested());
-    if !speed.is_fast() || !result.is_bug() || is_skipped(result) || is_interrupted() {
+    if !speed.is_fast() || !result.is_bug() || is_skipped || is_interrupted() {
         return;
     }
     let seconds = BUDGET.as_secs();
@@ -128,12 +130,6 @@ fn scripts(original: &Schedule, window_ms: Option<(u64, u64)>, speed: Speed) -> 
 fn candidate_faults(original: &Schedule, window_ms: Option<(u64, u64)>) -> usize {
     let until_ms = window_ms.map_or(u64::MAX, |(_, until_ms)| until_ms);
     original.entries.iter().filter(|planned| planned.at_ms <= until_ms).count()
-}
-
-/// Returns whether the command that started this run has no use for a replay of its failure.
-fn is_skipped(result: &RunResult) -> bool {
-    let Ok(skipped) = std::env::var(SKIP_REPLAY_VARIABLE) else { return false };
-    skipped == ALL_FAILURES || skipped_replays::contains(&skipped, &result.problems)
 }
 
 #[cfg(test)]

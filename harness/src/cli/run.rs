@@ -1,40 +1,30 @@
 //! `ordeal run`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use clap::{Args, Command, Id};
+use clap::Args;
 use ordeal_base::rng::fresh_seed;
 use ordeal_cluster::observe::memory::Memories;
-use ordeal_history::Budget;
 use ordeal_lab::NetChoice;
 use ordeal_output::progress::{Screen, explain, say};
-use ordeal_plan::headings::STORE;
 use ordeal_plan::maelstrom::Parameters;
 use ordeal_plan::node_names::NodeNames;
-use ordeal_plan::{FaultSelection, KindSet, Options, Schedule};
+use ordeal_plan::{Options, Schedule};
 use ordeal_report::text;
 use ordeal_results::artifacts::RunResult;
-use ordeal_results::artifacts::require::Requirement;
 use ordeal_run::keep_up::Finished;
+use ordeal_run::request::RunFlags;
 use ordeal_run::spec;
-use ordeal_run::spec::{Checks, Environment, Request, ScheduleFile, TestSpec};
+use ordeal_run::spec::{LoadedRequest, TestSpec};
 
 use super::output::{print, print_json};
 use super::scenarios::{self, ScenarioOptions};
-use super::settings::Flags;
-use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
+use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, usage_error};
 use crate::local_cluster::kept::{self, ClusterDirectory, KeepUpArgs};
 use crate::run::replay::{Entry, delegate, enter};
 use crate::run::{Ended, adapter, execute_spec};
-
-/// The settings that a scenario takes from the command line. It defines all others itself.
-const SCENARIO_SETTINGS: [&str; 3] = ["seed", "node_bin", "node_args"];
-/// The flags besides the settings that do not apply to a scenario.
-const SCENARIO_CONFLICTS: [&str; 8] =
-    ["faults", "schedule", "net", "require_ops", "require", "stop_at_violation", "pcap", "keep_up"];
 
 /// Flags of `ordeal run`.
 #[derive(Debug, Args)]
@@ -59,45 +49,12 @@ const SCENARIO_CONFLICTS: [&str; 8] =
     recover, 13 set-up or a fault failed, 14 a requirement was missed, 15 an availability limit was exceeded,\n\
     16 internal error: the final check did not confirm the violation that stopped the run, 130 interrupted.\n\
     If several apply, the first of 10, 16, 12, 130, 13, 14, 15, 11 is used.")]
+#[command(mut_arg("keep_up", |arg| arg.conflicts_with("scenario")))]
 pub struct RunArgs {
     #[command(flatten)]
-    settings: Flags,
-    #[arg(long, value_name = "FAULTS", default_value = "all", allow_hyphen_values = true, help = faults_help())]
-    faults: FaultSelection,
-    /// Run the faults in this file. Flags override its settings. --dry-run prints a schedule, and every run
-    /// stores one
-    #[arg(long, value_name = "FILE", conflicts_with = "faults")]
-    schedule: Option<PathBuf>,
-    /// Run a scenario from `ordeal catalog`, or all; can be repeated
-    #[arg(long, value_name = "NAME", conflicts_with_all = scenario_conflicts(), help_heading = STORE)]
-    scenario: Vec<String>,
-    /// Network backend
-    #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
-    net: NetChoice,
-    /// Time limit of the checker
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse, help_heading = "Checking")]
-    check_time: Duration,
-    /// Memory limit of the checker, in MiB or with a unit
-    #[arg(long, value_name = "MIB", default_value_t = 2_048, value_parser = super::input::parse_mebibytes, help_heading = "Checking")]
-    check_memory: usize,
-    /// Exit with code 14 if fewer than N operations complete
-    #[arg(long, value_name = "N", help_heading = "Checking")]
-    require_ops: Option<usize>,
-    /// Exit with code 15 unless every fault meets METRIC<LIMIT or KIND.METRIC<LIMIT, e.g. 'recover<5s' or
-    /// 'kill.lost<30%'; can be repeated. Metrics: first (from the fault's start to a success), gap (longest
-    /// time without a success on a shard), lost (share of throughput), recover (from its end to a success on
-    /// every shard), normal (from its end to normal throughput)
-    #[arg(long, value_name = "ASSERTION", value_delimiter = ',', help_heading = "Checking")]
-    require: Vec<Requirement>,
-    /// Check online, freeze all nodes within 100 ms of the first violation, save their state in the run's
-    /// `stopped` directory and end the run. Uses the register workload
-    #[arg(long, help_heading = "Checking")]
-    stop_at_violation: bool,
+    pub(crate) request: RunFlags,
     #[command(flatten, next_help_heading = "Output")]
     store: StoreArgs,
-    /// Capture at least the last 32 MiB of packets in packets.pcap and packets.log. Needs the kernel network
-    #[arg(long)]
-    pcap: bool,
     #[command(flatten)]
     keep_up: KeepUpArgs,
     #[command(flatten)]
@@ -119,22 +76,22 @@ pub(super) struct Output {
 }
 
 pub(super) fn execute(args: &RunArgs) -> CommandResult {
+    let (request, store) = (&args.request.0, args.store.store.clone());
     if let Some(dir) = args.keep_up.dir()
         && !args.output.dry_run
     {
-        return execute_and_keep_up(args, &dir);
+        return execute_and_keep_up(request.load(store)?, &args.output, &dir);
     }
-    if args.scenario.is_empty() {
-        return execute_request(args.request()?, &args.output, |summary| summary);
+    if request.scenario.is_empty() {
+        return execute_request(request.load(store)?, &args.output, |summary| summary);
     }
-    let flags = &args.settings.0;
     let options = ScenarioOptions {
-        scenarios: scenarios::named(&args.scenario)?,
-        seed: flags.seed.unwrap_or_else(fresh_seed),
-        store: args.store.store.clone(),
-        node_bin: spec::node_bin(flags)?,
-        node_args: flags.node_args.clone(),
-        budget: args.budget(),
+        scenarios: scenarios::named(&request.scenario)?,
+        seed: request.options.seed.unwrap_or_else(fresh_seed),
+        store,
+        node_bin: spec::node_bin(&request.options)?,
+        node_args: request.options.node_args.clone(),
+        budget: request.budget(),
         json: args.output.json,
     };
     if args.output.dry_run { scenarios::dry_run(&options) } else { scenarios::run(&options) }
@@ -142,7 +99,7 @@ pub(super) fn execute(args: &RunArgs) -> CommandResult {
 
 /// Resolves and executes a test. `reword` adapts the hints in the summary to the flags of another command.
 pub(super) fn execute_request(
-    request: Request,
+    request: LoadedRequest,
     output: &Output,
     reword: impl Fn(String) -> String,
 ) -> CommandResult {
@@ -167,14 +124,13 @@ pub(super) fn execute_request(
 }
 
 /// Executes a test in a detached process, which goes on to operate the cluster if that has failed.
-fn execute_and_keep_up(args: &RunArgs, dir: &Path) -> CommandResult {
-    let request = args.request()?;
-    check_can_keep_up(&request.options(), args.net)?;
+fn execute_and_keep_up(request: LoadedRequest, output: &Output, dir: &Path) -> CommandResult {
+    check_can_keep_up(&request.options(), request.environment.net)?;
     let Some(dir) = ClusterDirectory::enter(dir).map_err(set_up_error)? else {
         return kept::start(dir).map(ExitCode::from).map_err(set_up_error);
     };
     let spec = resolve(request)?;
-    check_memory(&spec, &args.output)?;
+    check_memory(&spec, output)?;
     spec.adapter.fetch().map_err(set_up_error)?;
     let choice = match enter(NetChoice::Kernel).context("--keep-up").map_err(set_up_error)? {
         Entry::Elsewhere(code) => return Ok(ExitCode::from(code)),
@@ -182,7 +138,7 @@ fn execute_and_keep_up(args: &RunArgs, dir: &Path) -> CommandResult {
     };
     let Finished { mut result, kept } =
         spec.run_and_keep_up(choice, &Screen::new(), dir.path()).map_err(set_up_error)?;
-    let code = finish(&spec, &mut result, &args.output, |summary| summary)?;
+    let code = finish(&spec, &mut result, output, |summary| summary)?;
     match kept {
         Some(kept) => {
             // The run has its verdict, whatever becomes of the cluster.
@@ -227,8 +183,8 @@ fn finish(
     output: &Output,
     reword: impl Fn(String) -> String,
 ) -> CommandResult {
-    super::real_time::replay_failure(result, spec.options.speed(), spec.environment.net);
-    crate::run::child::write_own_cpu_time();
+    super::real_time::replay_failure(result, spec);
+    crate::run::child::write_own_cpu_time(&spec.guidance);
     if output.json {
         return print_json(&result.json(), result.summary.exit);
     }
@@ -237,49 +193,10 @@ fn finish(
 }
 
 /// Chooses the seed and the adapter, and resolves a test.
-pub(super) fn resolve(request: Request) -> Result<TestSpec, Failure> {
+pub(super) fn resolve(request: LoadedRequest) -> Result<TestSpec, Failure> {
     let mut options = request.options();
     let seed = *options.seed.get_or_insert_with(fresh_seed);
     // A schedule has the parameters that its run drew.
     let adapter = adapter(&mut options, request.schedule.is_none().then_some(seed))?;
     spec::resolve(request, adapter, options)
-}
-
-impl RunArgs {
-    pub(super) fn request(&self) -> Result<Request, Failure> {
-        Ok(Request {
-            flags: self.settings.0.clone(),
-            schedule: self.schedule.as_deref().map(ScheduleFile::read).transpose()?,
-            faults: self.faults,
-            checks: Checks {
-                budget: self.budget(),
-                require_ops: self.require_ops,
-                require: self.require.clone(),
-                stop_at_violation: self.stop_at_violation,
-            },
-            environment: Environment { store: self.store.store.clone(), net: self.net, pcap: self.pcap },
-        })
-    }
-
-    fn budget(&self) -> Budget {
-        Budget { time: self.check_time, memory_bytes: self.check_memory.saturating_mul(1 << 20) }
-    }
-}
-
-fn faults_help() -> String {
-    format!(
-        "Fault kinds: all, none, or a list such as kill,partition. A minus sign leaves a kind out, as in all,-power. \
-         swarm lets the seed choose. The kinds are {}. Some include others, and `all` lacks stalls and rollback: \
-         docs/faults.md has the table. `ordeal doctor` shows what this machine supports",
-        KindSet::all()
-    )
-}
-
-/// Returns the flags that a scenario would ignore. A new setting is one of them without being listed.
-fn scenario_conflicts() -> Vec<Id> {
-    let settings = Flags::augment_args(Command::new("settings"));
-    let ids = settings.get_arguments().map(|arg| arg.get_id().clone());
-    let mut conflicts = Vec::from_iter(ids.filter(|id| !SCENARIO_SETTINGS.contains(&id.as_str())));
-    conflicts.extend(SCENARIO_CONFLICTS.map(Id::from));
-    conflicts
 }

@@ -319,7 +319,7 @@ fn membership_faults_need_every_node_in_every_group() {
 }
 
 fn resolved(args: &run::RunArgs) -> Result<ordeal_run::spec::TestSpec, Failure> {
-    run::resolve(args.request()?)
+    run::resolve(args.request.0.load(super::DEFAULT_RUNS.into())?)
 }
 
 fn plan() -> Plan {

@@ -74,6 +74,9 @@ impl Trial {
     /// Runs an `ordeal` command in the copy.
     pub(super) fn run(&self, subcommand: &str, args: &[&str]) -> anyhow::Result<Output> {
         let mut command = child::command(subcommand);
+        if subcommand == "run" {
+            command.args(child::without_replays().flags());
+        }
         command.args(args).args(["--json", "--store", "runs"]).current_dir(&self.dir);
         command.env("PATH", &self.search_path).output().context("start ordeal")
     }

@@ -1,38 +1,32 @@
 //! The failures of a faster run that are not replayed at speed 1. A replay takes minutes, which a night can spend better.
-//!
-//! The night lists them in [`SKIP_REPLAY_VARIABLE`](crate::run::child::SKIP_REPLAY_VARIABLE), one rule per line, and
-//! its runs read that list.
+
+use std::collections::BTreeSet;
 
 use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_run::request::SkippedReplays;
 
 use super::known::is_name_of;
 use super::record::Record;
 use super::triage::allowance_ms;
 
-/// Precedes the `signature` of a `[[known]]` entry.
-const ACCEPTED: &str = "accepted ";
-/// Skips every replay that cannot change the verdict. That of a missed deadline can.
-const ALL_BUT_DEADLINES: &str = "all but deadlines";
-
 /// Lists the groups that have had their replay tonight and the accepted ones, and all others once triage has no time left.
-pub(super) fn list(tonight: &Record) -> String {
+pub(super) fn list(tonight: &Record) -> SkippedReplays {
     let replayed = tonight.groups.iter().filter(|(_, group)| group.at_speed_1.is_some());
-    let mut lines = Vec::from_iter(replayed.map(|(signature, _)| signature.clone()));
-    // No signature has a control character.
-    let known = tonight.settings.config.known.iter().filter(|it| !it.signature.contains(char::is_control));
-    lines.extend(known.map(|it| format!("{ACCEPTED}{}", it.signature)));
-    lines.extend((allowance_ms(tonight, 0) == 0).then(|| ALL_BUT_DEADLINES.to_owned()));
-    lines.join("\n")
+    let mut names = BTreeSet::from_iter(replayed.map(|(signature, _)| signature.clone()));
+    names.extend(tonight.settings.config.known.iter().map(|entry| entry.signature.clone()));
+    SkippedReplays::Listed { names, all_but_deadlines: allowance_ms(tonight, 0) == 0 }
 }
 
 /// Returns whether a list has the failure of a run with these problems, the most serious first.
-pub(crate) fn contains(list: &str, problems: &[Problem]) -> bool {
-    let Some(first) = problems.first() else { return false };
-    list.lines().any(|line| match line.strip_prefix(ACCEPTED) {
-        Some(known) => is_name_of(known, &first.signature),
-        None if line == ALL_BUT_DEADLINES => problems.iter().all(|it| it.kind != ProblemKind::NotRecovered),
-        None => first.signature == line,
-    })
+pub(crate) fn contains(skipped: &SkippedReplays, problems: &[Problem]) -> bool {
+    match (skipped, problems.first()) {
+        (SkippedReplays::All, _) => true,
+        (SkippedReplays::None, _) | (_, None) => false,
+        (SkippedReplays::Listed { names, all_but_deadlines }, Some(first)) => {
+            names.iter().any(|name| is_name_of(name, &first.signature))
+                || (*all_but_deadlines && problems.iter().all(|it| it.kind != ProblemKind::NotRecovered))
+        }
+    }
 }
 
 #[cfg(test)]

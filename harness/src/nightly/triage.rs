@@ -7,7 +7,6 @@ use ordeal_base::units::millis;
 use ordeal_lab::clocks::Speed;
 use ordeal_output::secrets;
 use ordeal_plan::Schedule;
-use ordeal_run::spec::Checks;
 
 use super::config::{PARAMETER_FLAGS, Settings, flag_name};
 use super::record::{Group, Recipe, Record, Triage, is_bug, is_inconclusive};
@@ -51,12 +50,8 @@ impl Recipe {
                 lines.remove(at);
             }
         }
-        let mut args = Vec::new();
-        let mut given = self.args.iter();
-        while let Some(arg) = given.find(|arg| Checks::UNSCHEDULED_FLAGS.contains(&flag_name(arg))) {
-            let value = if arg.contains('=') { None } else { given.next() };
-            args.push(value.map_or_else(|| arg.clone(), |value| format!("{arg}={value}")));
-        }
+        let args =
+            ordeal_run::request::RunRequest::parse(&self.args).unwrap_or_default().unscheduled().flags();
         Recipe {
             args,
             schedule: Some(lines.join("\n") + "\n"),

@@ -17,16 +17,11 @@ use ordeal_lab::sandbox::exec::SELF;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::LOG_BYTES_MAX;
 use ordeal_results::artifacts::{RunResult, tail, withheld};
+use ordeal_run::request::{Guidance, RunRequest, SkippedReplays};
 
 const STDOUT: &str = "stdout.txt";
 pub(crate) const STDERR: &str = "stderr.txt";
-/// Names the failures that a run does not replay at speed 1: [`ALL_FAILURES`], or a night's list.
-/// Unlike a flag, it is harmless to a test executable of an earlier release.
-pub(crate) const SKIP_REPLAY_VARIABLE: &str = "ORDEAL_SKIP_REPLAY";
-pub(crate) const ALL_FAILURES: &str = "all";
-/// Names a file to which a run writes the microseconds of processor time that it has used itself, without its nodes.
-const CPU_FILE_VARIABLE: &str = "ORDEAL_CPU_FILE";
-const CPU_FILE: &str = "cpu.txt";
+pub(crate) const CPU_FILE: &str = "cpu.txt";
 
 /// A child and its scratch directory. Dropping it removes both.
 pub(crate) struct Process {
@@ -39,7 +34,6 @@ impl Process {
     pub(crate) fn spawn(mut command: Command, dir: &Path, store: &Path) -> anyhow::Result<Process> {
         let file = |name| File::create(dir.join(name)).with_context(|| format!("write in {}", dir.display()));
         command.arg("--store").arg(store).stdout(file(STDOUT)?).stderr(file(STDERR)?);
-        command.env(CPU_FILE_VARIABLE, dir.join(CPU_FILE));
         // In its own process group the child does not see Ctrl-C. A second signal would end it without a
         // verdict.
         let child = command.process_group(0).spawn().context("start a run")?;
@@ -73,8 +67,13 @@ pub(crate) fn command(subcommand: &str) -> Command {
     command.args(["lab-exec", "--die-with-parent", &std::process::id().to_string(), "--", SELF, subcommand]);
     // All runs of one command test the same images.
     command.stdin(Stdio::null()).env(ordeal_lab::image::PULL_VARIABLE, "missing");
-    command.env(SKIP_REPLAY_VARIABLE, ALL_FAILURES);
     command
+}
+
+/// Returns the guidance of a run that is itself a replay, and so replays nothing at speed 1.
+pub(crate) fn without_replays() -> RunRequest {
+    let guidance = Guidance { skipped_replays: SkippedReplays::All, ..Guidance::default() };
+    RunRequest { guidance: Some(guidance), ..RunRequest::default() }
 }
 
 /// Checks that `ordeal run` accepts these arguments on this machine.
@@ -100,9 +99,9 @@ pub(crate) fn cpu_time(who: UsageWho) -> Duration {
     Duration::from_micros(micros.unwrap_or(0).unsigned_abs())
 }
 
-/// Tells the command that started this run, if any did, how much processor time this process has used.
-pub(crate) fn write_own_cpu_time() {
-    if let Some(path) = std::env::var_os(CPU_FILE_VARIABLE) {
+/// Reports the processor time of this process, if the command that started the run has asked for it.
+pub(crate) fn write_own_cpu_time(guidance: &Guidance) {
+    if let Some(path) = &guidance.cpu_time_file {
         // Without the file, the run is left out of a statistic.
         let _ = fs::write(path, cpu_time(UsageWho::RUSAGE_SELF).as_micros().to_string());
     }

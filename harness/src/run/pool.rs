@@ -123,7 +123,7 @@ impl<'a> Pool<'a> {
         let path = dir.path().join("schedule");
         let mut command = child::command("run");
         std::fs::write(&path, schedule.to_string())?;
-        command.arg("--json").arg("--schedule").arg(path).args(self.replay.flags(schedule));
+        command.arg("--json").arg("--schedule").arg(path).args(self.replay.request(schedule).flags());
         command.args(self.net.to_possible_value().map(|net| format!("--net={}", net.get_name())));
         command.args(self.keep_up.iter().map(|dir| format!("--keep-up={}", dir.display())));
         let process = Process::spawn(command, dir.path(), &self.store)?;

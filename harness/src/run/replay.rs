@@ -11,7 +11,7 @@ use ordeal_results::artifacts::require::Requirement;
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{Diagnosis, Event, FaultCount, RunDir, RunState, Stall};
 use ordeal_results::verdict::histories::phase_ns;
-use ordeal_run::spec::Checks;
+use ordeal_run::request::RunRequest;
 use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME};
 
 /// The directory, within a run's own, of its replays at speed 1 that failed.
@@ -122,18 +122,16 @@ impl Replay {
         Ok(Replay { code, schedule, kind, window_ms, missed, other_speed: None, require_ops, require })
     }
 
-    /// Returns the flags with which `ordeal run` replays a schedule.
-    pub(crate) fn flags(&self, schedule: &Schedule) -> Vec<String> {
-        let mut flags = self.checks(schedule).flags();
-        flags.extend(self.other_speed.map(|speed| format!("--speed={speed}")));
-        flags
-    }
-
-    fn checks(&self, schedule: &Schedule) -> Checks {
-        // A requirement on faults that a shorter schedule lacks would be refused.
-        let require = self.requirements(schedule).copied().collect();
-        let stop_at_violation = self.stops_early(schedule);
-        Checks { require, require_ops: self.require_ops, stop_at_violation, ..Checks::default() }
+    /// Returns what a replay of a schedule needs besides that schedule.
+    pub(crate) fn request(&self, schedule: &Schedule) -> RunRequest {
+        RunRequest {
+            options: Options { speed: self.other_speed, ..Options::default() },
+            // A requirement on faults that a shorter schedule lacks would be refused.
+            require: self.requirements(schedule).copied().collect(),
+            require_ops: self.require_ops,
+            stop_at_violation: self.stops_early(schedule),
+            ..super::child::without_replays()
+        }
     }
 
     /// Returns the availability requirements that apply to the faults of a schedule.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::after_failure::AfterFailure;
+use crate::request::AfterFailure;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_base::units::nanos;

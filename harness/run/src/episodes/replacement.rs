@@ -13,7 +13,6 @@ use ordeal_system::Contact;
 
 use super::context::{Context, Halt, Step};
 use crate::nemesis::action_error::ScheduleError;
-use crate::repeats;
 
 /// Returns whether the cluster is whole again, and has recovered.
 pub(super) fn replace_lost_node(cx: &mut Context<'_>) -> Result<bool, ScheduleError> {
@@ -28,7 +27,7 @@ pub(super) fn replace_lost_node(cx: &mut Context<'_>) -> Result<bool, ScheduleEr
 fn replaceable_node(cx: &Context<'_>) -> Option<NodeId> {
     let session = &cx.run.session;
     let [node] = cx.cluster.supervisor().lost()[..] else { return None };
-    let is_known = session.has_only_problems(&repeats::known_failures());
+    let is_known = session.has_only_problems(&cx.run.spec.guidance.known_failures);
     // Only the first role has an admin API. Where spares join, a node cannot start anew under its old id.
     let can_rejoin = cx.allows(FaultKind::Members)
         && cx.role_index == 0

@@ -18,7 +18,7 @@ use ordeal_results::verdict::histories::RunHistory;
 use ordeal_results::verdict::workload::check_alone;
 
 use crate::Run;
-use crate::after_failure::AfterFailure;
+use crate::request::AfterFailure;
 
 /// The shortest pause between two checks.
 const PAUSE_MIN: Duration = Duration::from_secs(2);

@@ -16,8 +16,7 @@ use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_results::artifacts::{Warning, WarningKind};
 
 use super::{Ability, Check, STALL_MIN, describe_outage};
-use crate::after_failure::AfterFailure;
-use crate::repeats;
+use crate::request::AfterFailure;
 
 /// The shorter wait is the longest of this time, so many failovers and so many starts.
 const WAIT_MIN: Duration = Duration::from_secs(6);
@@ -39,8 +38,8 @@ impl Check<'_> {
         if stall < self.shorter_wait(WAIT_FAILOVERS) {
             return false;
         }
-        let known = repeats::known_failures();
-        let Some(signature) = self.known_signature(&known, missing, limit) else { return false };
+        let known = &self.run.spec.guidance.known_failures;
+        let Some(signature) = self.known_signature(known, missing, limit) else { return false };
         let session = &self.run.session;
         self.run.coverage.locked().known_failure = Some(signature);
         let text = "the wait for recovery was cut short, because the night has already seen this failure";

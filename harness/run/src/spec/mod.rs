@@ -1,7 +1,7 @@
 //! The specification of a test, and how it is resolved.
 //!
 //! ```text
-//!   flags, schedule ─▶ Options ─▶ the defaults of an Adapter ─▶ resolve ─▶ TestSpec ─▶ run
+//!   RunRequest ─▶ its schedule ─▶ the defaults of an Adapter ─▶ resolve ─▶ TestSpec ─▶ run
 //! ```
 //!
 //! Every way in becomes a [`TestSpec`], and everything after planning reads only that. What differs between kinds
@@ -36,9 +36,10 @@ pub use self::adapter::{Adapter, Target};
 pub use self::file::FileAdapter;
 pub use self::kinds::check_measurable;
 pub use self::maelstrom::MaelstromAdapter;
-pub use self::resolve::{Request, resolve};
+pub use self::resolve::{LoadedRequest, resolve};
 pub use self::schedule_file::ScheduleFile;
 use crate::keep_up::Finished;
+use crate::request::Guidance;
 
 /// A resolved test.
 #[derive(Clone)]
@@ -67,6 +68,7 @@ pub struct TestSpec {
     pub node_args: Vec<String>,
     pub checks: Checks,
     pub environment: Environment,
+    pub guidance: Guidance,
 }
 
 /// The requirements of a run besides its workload's checker, and the budget of the checks.
@@ -85,21 +87,6 @@ pub struct Environment {
     pub store: PathBuf,
     pub net: NetChoice,
     pub pcap: bool,
-}
-
-impl Checks {
-    /// The flags of `ordeal run` that affect its result and are in no schedule: those of the checks, and the network
-    /// backend. Each takes a value.
-    pub const UNSCHEDULED_FLAGS: [&str; 5] =
-        ["--require", "--require-ops", "--check-time", "--check-memory", "--net"];
-
-    /// Returns the flags for the requirements. A run does not store its budget, so a replay has the default one.
-    pub fn flags(&self) -> Vec<String> {
-        let mut flags = Vec::from_iter(self.require.iter().map(|required| format!("--require={required}")));
-        flags.extend(self.require_ops.map(|count| format!("--require-ops={count}")));
-        flags.extend(self.stop_at_violation.then(|| "--stop-at-violation".to_owned()));
-        flags
-    }
 }
 
 impl Environment {
@@ -184,6 +171,7 @@ impl TestSpec {
             node_args: Vec::new(),
             checks: Checks::default(),
             environment,
+            guidance: Guidance::default(),
         }
     }
 }

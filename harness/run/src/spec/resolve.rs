@@ -29,12 +29,13 @@ use super::kinds::{KindRules, check_measurable};
 use super::{Adapter, Checks, Environment, ScheduleFile, TestSpec, draw};
 use crate::episodes;
 use crate::nemesis::{check_triggers, make_tolerated};
+use crate::request::Guidance;
 
 /// After this many set-ups that conflict with the flags, a run takes the default one.
 const SETUP_DRAWS_MAX: u32 = 16;
 
-/// A test as it was asked for.
-pub struct Request {
+/// A [`RunRequest`](crate::request::RunRequest) whose schedule has been read.
+pub struct LoadedRequest {
     /// The settings of the command line.
     pub flags: Options,
     /// The settings and the faults of a schedule.
@@ -43,6 +44,7 @@ pub struct Request {
     pub faults: FaultSelection,
     pub checks: Checks,
     pub environment: Environment,
+    pub guidance: Guidance,
 }
 
 /// The settings and the entries of a test. [`TestSpec`] describes the fields.
@@ -53,7 +55,7 @@ struct Planned {
     left_out: Vec<LeftOut>,
 }
 
-impl Request {
+impl LoadedRequest {
     /// Returns the flags over the settings of the schedule.
     pub fn options(&self) -> Options {
         let mut flags = self.flags.clone();
@@ -366,9 +368,9 @@ impl Request {
     }
 }
 
-/// Resolves a request. `options` is [`Request::options`], with a seed and the parameters that the adapter has drawn.
+/// Resolves a request. `options` is [`LoadedRequest::options`], with a seed and the parameters that the adapter has drawn.
 pub fn resolve(
-    request: Request,
+    request: LoadedRequest,
     adapter: Arc<dyn Adapter>,
     mut options: Options,
 ) -> Result<TestSpec, Failure> {
@@ -412,6 +414,7 @@ pub fn resolve(
         left_out,
         may_extend,
         checks: request.checks,
+        guidance: request.guidance,
         ..spec
     })
 }

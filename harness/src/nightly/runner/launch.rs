@@ -9,8 +9,7 @@ use std::fs;
 use ordeal_crash::JOBS_VARIABLE;
 use ordeal_output::exit::Cause;
 use ordeal_output::secrets;
-use ordeal_run::after_failure::{self, AfterFailure};
-use ordeal_run::repeats::{AVOIDED_EVENTS_VARIABLE, KNOWN_FAILURES_VARIABLE};
+use ordeal_run::request::{AfterFailure, Guidance, RunRequest, SkippedReplays};
 
 use super::Runner;
 use super::job::{Job, Purpose, Task};
@@ -21,7 +20,7 @@ use crate::nightly::scheduler::Draw;
 use crate::nightly::store::{MEMORY, WORK, at};
 use crate::nightly::triage::{self, RATE_REPLAYS, Stored};
 use crate::nightly::{retention, skipped_replays};
-use crate::run::child::{self, Process, SKIP_REPLAY_VARIABLE};
+use crate::run::child::{self, Process};
 
 /// A run with one of these flags decides itself how long it restarts crash states.
 const OWN_AUDIT: [&str; 3] = ["--audit-time", "--schedule", "--scenario"];
@@ -198,15 +197,24 @@ impl Runner<'_> {
             command.arg("--json").args(args).env(JOBS_VARIABLE, self.settings.jobs.to_string());
             let is_canary = matches!(task.purpose, Purpose::Canary);
             let after_failure = if is_canary { AfterFailure::Stop } else { AfterFailure::Finish };
-            command.env(after_failure::VARIABLE, after_failure.name());
+            let mut guidance = Guidance {
+                after_failure,
+                skipped_replays: SkippedReplays::All,
+                cpu_time_file: Some(dir.join(child::CPU_FILE)),
+                ..Guidance::default()
+            };
             if matches!(task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
-                command.env(SKIP_REPLAY_VARIABLE, skipped_replays::list(self.tonight()));
+                guidance.skipped_replays = skipped_replays::list(self.tonight());
             }
             // Replays and retries must be able to show the failure.
             if matches!(task.purpose, Purpose::Explore { retry_of: None, .. }) {
                 let run = self.tonight().launched;
-                command.env(KNOWN_FAILURES_VARIABLE, self.repeats.known(run).join("\n"));
-                command.env(AVOIDED_EVENTS_VARIABLE, self.repeats.avoided_events(run).join("\n"));
+                guidance.known_failures = self.repeats.known(run).into_iter().map(str::to_owned).collect();
+                guidance.avoided_events =
+                    self.repeats.avoided_events(run).into_iter().map(str::to_owned).collect();
+            }
+            if !task.is_crash_test() {
+                command.args(RunRequest { guidance: Some(guidance), ..RunRequest::default() }.flags());
             }
             if let Some(schedule) = &task.recipe.schedule {
                 let path = dir.join("schedule");

@@ -85,7 +85,7 @@ impl Strikes {
             Some(Strike { trigger, .. }) => Box::new(filter_of(cx.cluster, trigger)),
             None if self.free > 0 => {
                 let mut chosen = choose(&mut self.rng);
-                let avoided = crate::repeats::avoided_events();
+                let avoided = cx.run.spec.guidance.avoided_events.clone();
                 Box::new(move |seen| avoided.iter().all(|class| class != seen.class) && chosen(seen))
             }
             None => return body(cx).map(|()| None),
