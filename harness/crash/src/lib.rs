@@ -69,6 +69,7 @@ pub use ordeal_lab::machine::Outside;
 use ordeal_output::interrupt::Interrupt;
 use ordeal_output::progress::Screen;
 use ordeal_output::secrets;
+use ordeal_plan::flags::{self, FlagValue};
 use ordeal_plan::{Options, Settings};
 use ordeal_results::artifacts::{Store, withheld};
 use ordeal_system::System;
@@ -99,8 +100,6 @@ const SERVER_FILES_HINT: &str = "the server must keep its files in its working d
 
 /// Each worker holds its own copy of a server in memory.
 const WORKERS_MAX: usize = 16;
-/// The number of jobs of a night, among which the cores are divided.
-pub const JOBS_VARIABLE: &str = "ORDEAL_NIGHT_JOBS";
 
 /// The settings of a crash test.
 pub struct Config {
@@ -113,6 +112,8 @@ pub struct Config {
     /// Whether the search also ends at the first finding.
     pub fail_fast: bool,
     pub recovery_timeout: Option<Duration>,
+    /// The number of jobs of a night, among which the cores are divided.
+    pub jobs: usize,
     /// Collects the paths outside the test that its programs try to change.
     pub outside: Outside,
 }
@@ -151,6 +152,12 @@ pub enum Fault {
     Full,
     /// Only kills, for a program that does not promise to survive a power loss
     Kill,
+}
+
+impl FlagValue for Fault {
+    fn values(&self) -> Vec<String> {
+        flags::variant(self)
+    }
 }
 
 impl Fault {
@@ -329,7 +336,7 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     }
     let search = Search::new(Tester::new(context, &recording, summary, first_start))?;
     // A worker also waits, for mounts and for a server's start.
-    let jobs = std::env::var(JOBS_VARIABLE).ok().and_then(|jobs| jobs.parse().ok()).unwrap_or(1_usize).max(1);
+    let jobs = config.jobs.max(1);
     let wanted =
         (std::thread::available_parallelism().map_or(1, usize::from) * 3 / 2 / jobs).clamp(1, WORKERS_MAX);
     let workers = config.states.and_then(|it| usize::try_from(it).ok()).map_or(wanted, |it| it.min(wanted));

@@ -102,7 +102,7 @@ macro_rules! flag_values {
     )*};
 }
 flag_values!(variant => DiskModel, NetChoice, ReadLevel, Strategy, Variation);
-flag_values!(displayed => bool, u32, u64, usize, String);
+flag_values!(displayed => bool, u16, u32, u64, usize, String);
 flag_values!(displayed => ActionInterval, ConsistencyModel, FaultSelection, Mix, Speed, WorkloadName);
 
 fn displayed(value: &impl ToString) -> Vec<String> {

@@ -1,24 +1,21 @@
 //! `ordeal crash-test`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use clap::{Args, FromArgMatches, ValueEnum};
+use clap::{Args, ValueEnum};
 use ordeal_base::rng::fresh_seed;
-use ordeal_base::text::one_line;
 use ordeal_crash as crash_test;
 use ordeal_crash::{
     COMMANDS, Commands, Config, Fault, KeptImage, Outside, Program, SETTINGS, Server, StoredTest,
 };
-use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_lab as lab;
 use ordeal_lab::disk::DiskModel;
 use ordeal_lab::{LabKind, NetChoice};
 use ordeal_output::secrets;
-use ordeal_plan::headings::SYSTEM;
 use ordeal_plan::{FaultKind, FaultSelection, Options, Schedule, Strategy};
 use ordeal_results::artifacts::Store;
 use ordeal_run::request::RunRequest;
@@ -27,8 +24,9 @@ use ordeal_system::external::FILE_NAME;
 
 use super::output::{print, print_json};
 use super::run::{Output, execute_request};
-use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
+use super::{CommandResult, DEFAULT_RUNS, Failure, StoreArgs, input_error, set_up_error, usage_error};
 use crate::run::adapter;
+use crate::run::crash_request::CrashRequest;
 use crate::run::replay::{Entry, enter};
 
 const TIME_DEFAULT: Duration = Duration::from_secs(30);
@@ -53,82 +51,9 @@ const OP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
     Exit codes: 0 valid, 10 data was lost or wrong, or --check failed, 11 unknown, or nothing was tested,\n\
     12 the server exited or did not recover, 13 set-up failed, 2 usage, 3 bad input file, 130 interrupted.\n\
     docs/crash-test.md explains the states and the findings.")]
-#[command(group = clap::ArgGroup::new("checked").args(["run", "recheck"]))]
 pub struct CrashTestArgs {
-    /// A preset or a system file (see `ordeal system`) [default: the built-in store]
-    #[arg(long, value_name = "NAME|FILE", help_heading = SYSTEM)]
-    system: Option<String>,
-    /// Set a parameter of the system file, or its disk model with disk=strict or disk=ext4; can be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = secrets::parse_flag, help_heading = SYSTEM)]
-    set: Vec<String>,
-    /// Test a cluster: a run with kills and power losses, after which all nodes restart on each crash state. The
-    /// result is that of `ordeal run`
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(2..), help_heading = SYSTEM, conflicts_with_all = [
-        "check", "run", "recheck", "faults", "skip_first_start", "states", "recovery_timeout", "operations",
-    ])]
-    nodes: Option<u32>,
-    /// Shell command that prepares the simulated directory. Its results are durable
-    #[arg(long, value_name = "CMD", value_parser = parse_command, requires = "run", help_heading = "Shell commands")]
-    setup: Option<String>,
-    /// Shell command to crash, in place of a server. Each line that it prints is an acknowledgement
-    #[arg(long, value_name = "CMD", value_parser = parse_command, requires = "check", help_heading = "Shell commands")]
-    run: Option<String>,
-    /// Shell command that must succeed after each crash. It reads the acknowledgements on stdin
-    #[arg(long, value_name = "CMD", value_parser = parse_command, requires = "checked", help_heading = "Shell commands", conflicts_with_all = [
-        "system", "skip_first_start", "workload", "operations", "clients", "consistency_models", "node_bin", "node_args",
-    ])]
-    check: Option<String>,
-    /// What happens to the disk, separated by commas
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "power")]
-    faults: Vec<Fault>,
-    /// Do not crash the server while it creates its files in an empty directory
-    #[arg(long)]
-    skip_first_start: bool,
-    /// Seed of the workload, the server's settings and the states [default: random, and printed]
-    #[arg(long, value_name = "S")]
-    seed: Option<u64>,
-    /// Check the image of one finding again, instead of recording
-    #[arg(long, value_name = "DIR", conflicts_with_all = [
-        "system", "faults", "seed", "time", "states", "workload", "operations", "clients",
-    ])]
-    recheck: Option<PathBuf>,
-    /// Try states for this long [default: 30s, or no limit with --states]
-    #[arg(long, value_name = "TIME", value_parser = positive_time, help_heading = "Budget")]
-    time: Option<Duration>,
-    /// Try at most this many states
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Budget")]
-    states: Option<u64>,
-    /// Stop at the first finding
-    #[arg(long, help_heading = "Budget")]
-    fail_fast: bool,
-    /// How long a restarted server or a check may take [default: 10s, or up to ten times its first start]
-    #[arg(long, value_name = "TIME", value_parser = positive_time, help_heading = "Budget")]
-    recovery_timeout: Option<Duration>,
-    /// Operations that clients send [default: the system file's, or mixed]
-    #[arg(long, value_name = "NAME", help_heading = "Workload")]
-    workload: Option<String>,
-    /// Length of the workload. More operations reach more rotations and compactions, and slow down each check
-    #[arg(long, value_name = "N", default_value_t = 1_000, help_heading = "Workload")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
-    operations: u64,
-    /// Concurrent clients [default: the system file's, or 4]
-    #[arg(long, value_name = "N", help_heading = "Workload")]
-    clients: Option<u32>,
-    /// The system's consistency model, as for `ordeal run`. Acknowledged writes must be durable under all of them
-    #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Workload")]
-    consistency_models: Vec<ConsistencyModel>,
-    /// Executable of the node [default: this one]
-    #[arg(long, value_name = "PATH", help_heading = "Built-in store")]
-    node_bin: Option<PathBuf>,
-    /// An argument for the node; can be repeated
-    #[arg(
-        long = "node-arg",
-        value_name = "ARG",
-        allow_hyphen_values = true,
-        value_parser = secrets::parse_flag,
-        help_heading = "Built-in store"
-    )]
-    node_args: Vec<String>,
+    #[command(flatten)]
+    request: CrashRequest,
     #[command(flatten, next_help_heading = "Output")]
     store: StoreArgs,
     /// Print the result as one line of JSON
@@ -136,24 +61,33 @@ pub struct CrashTestArgs {
     json: bool,
 }
 
+/// Resolves a request into the settings of a crash test.
+struct Resolver<'a> {
+    request: &'a CrashRequest,
+    /// The directory of runs.
+    store: &'a Path,
+}
+
 pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
-    if let Some(nodes) = args.nodes {
+    let resolver = Resolver { request: &args.request, store: &args.store.store };
+    if let Some(nodes) = args.request.nodes {
         let mut output = Output::default();
         output.json = args.json;
-        let request = args.cluster_request(nodes)?;
+        let request = resolver.cluster_request(nodes)?;
         check_machine().map_err(set_up_error)?;
         return execute_request(request, &output, |summary| summary);
     }
     // No program may start before the sandbox, not even the one that prints a version.
-    if !lab::is_inside() && args.commands()?.is_none() {
-        args.spec()?;
+    if !lab::is_inside() && resolver.commands()?.is_none() {
+        resolver.spec()?;
     }
     check_machine().map_err(set_up_error)?;
     if let Entry::Elsewhere(code) = enter(NetChoice::Kernel).map_err(set_up_error)? {
         return Ok(ExitCode::from(code));
     }
-    let config = args.config()?;
-    let kept = args.recheck.as_deref().map(|dir| KeptImage::read(&config, dir).map_err(not_an_image(dir)));
+    let config = resolver.config()?;
+    let kept =
+        args.request.recheck.as_deref().map(|dir| KeptImage::read(&config, dir).map_err(not_an_image(dir)));
     let kept = kept.transpose()?;
     let summary = match kept {
         Some(kept) => kept.recheck(&config),
@@ -163,17 +97,13 @@ pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
     if args.json { print_json(&summary, summary.exit) } else { print(&summary.to_string(), summary.exit) }
 }
 
-/// Checks the arguments of a crash test, and starts nothing.
-pub(super) fn check_args(args: Vec<String>) -> anyhow::Result<()> {
-    let command = CrashTestArgs::augment_args(clap::Command::new("crash-test").no_binary_name(true));
-    let parsed =
-        command.try_get_matches_from(args).and_then(|matches| CrashTestArgs::from_arg_matches(&matches));
-    let args = parsed.map_err(|error| {
-        let text = error.to_string();
-        anyhow!(one_line(text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ")))
-    })?;
-    let checked =
-        args.nodes.map_or_else(|| args.config().map(drop), |nodes| args.cluster_request(nodes).map(drop));
+/// Checks a request, and starts nothing.
+pub(super) fn check(request: &CrashRequest) -> anyhow::Result<()> {
+    let resolver = Resolver { request, store: Path::new(DEFAULT_RUNS) };
+    let checked = match request.nodes {
+        Some(nodes) => resolver.cluster_request(nodes).map(drop),
+        None => resolver.config().map(drop),
+    };
     checked.map_err(|failure| failure.error)
 }
 
@@ -182,37 +112,42 @@ pub(super) fn stored(store: &Path, name: &str) -> Option<StoredTest> {
     Store::at(store).find(name).err().and_then(|_| StoredTest::find(store, name))
 }
 
-impl CrashTestArgs {
-    /// Returns the flags in the form that `ordeal run` has.
-    fn flags(&self) -> Options {
+impl Resolver<'_> {
+    /// Returns the settings in the form that a run has.
+    fn options(&self) -> Options {
         Options {
-            workload: self.workload.as_deref().map(Into::into),
+            workload: self.request.workload.as_deref().map(Into::into),
             nodes: Some(1),
-            clients: self.clients,
-            seed: if self.recheck.is_some() { None } else { Some(self.seed.unwrap_or_else(fresh_seed)) },
-            node_bin: self.node_bin.clone(),
-            node_args: self.node_args.clone(),
-            system: self.system.clone(),
-            set: self.set.clone(),
-            consistency_models: self.consistency_models.clone(),
+            clients: self.request.clients,
+            seed: if self.request.recheck.is_some() {
+                None
+            } else {
+                Some(self.request.seed.unwrap_or_else(fresh_seed))
+            },
+            node_bin: self.request.node_bin.clone(),
+            node_args: self.request.node_args.clone(),
+            system: self.request.system.clone(),
+            set: self.request.set.clone(),
+            consistency_models: self.request.consistency_models.clone(),
             ..Options::default()
         }
     }
 
     fn cluster_request(&self, nodes: u32) -> Result<LoadedRequest, Failure> {
-        let mut flags = self.flags();
+        let mut flags = self.options();
         flags.nodes = Some(nodes);
         flags.strategy = Some(Strategy::Aimed);
         flags.confined = Some(true);
-        flags.audit_time = self.time.or(Some(TIME_DEFAULT));
+        flags.audit_time = self.request.time.or(Some(TIME_DEFAULT));
         let faults = Some(FaultSelection::of([FaultKind::Kill, FaultKind::Power]));
-        RunRequest { faults, ..RunRequest::of(flags) }.load(self.store.store.clone())
+        RunRequest { faults, guidance: self.request.guidance.clone(), ..RunRequest::of(flags) }
+            .load(self.store.to_owned())
     }
 
     /// Resolves the settings. Flags override those of a kept image, so that a fix can be tried.
     fn resolve(&self) -> Result<(Arc<dyn Adapter>, Options), Failure> {
-        let stored = self.recheck.as_deref().map(stored_settings).transpose()?;
-        let (flags, is_new) = (self.flags(), stored.is_none());
+        let stored = self.request.recheck.as_deref().map(stored_settings).transpose()?;
+        let (flags, is_new) = (self.options(), stored.is_none());
         let seed = flags.seed;
         let mut options = flags.over(stored.unwrap_or_default());
         let adapter = adapter(&mut options, seed)?;
@@ -249,23 +184,24 @@ impl CrashTestArgs {
     fn config(&self) -> Result<Config, Failure> {
         let outside = Outside::default();
         let (program, seed) = match self.commands()? {
-            Some(commands) => (Program::Commands(commands), self.seed.unwrap_or_else(fresh_seed)),
+            Some(commands) => (Program::Commands(commands), self.request.seed.unwrap_or_else(fresh_seed)),
             None => self
                 .server(&outside)
                 .map(|server| (server.settings.seed, server))
                 .map(|(seed, it)| (Program::Server(it.into()), seed))?,
         };
-        let mut faults = self.faults.clone();
+        let mut faults = self.request.faults.clone();
         // Power losses include kills.
-        faults.retain(|fault| *fault != Fault::Kill || !self.faults.contains(&Fault::Power));
+        faults.retain(|fault| *fault != Fault::Kill || !self.request.faults.contains(&Fault::Power));
         Ok(Config {
             program,
             seed,
             faults,
-            states: self.states,
-            time: self.time.or(self.states.is_none().then_some(TIME_DEFAULT)),
-            fail_fast: self.fail_fast,
-            recovery_timeout: self.recovery_timeout,
+            states: self.request.states,
+            time: self.request.time.or(self.request.states.is_none().then_some(TIME_DEFAULT)),
+            fail_fast: self.request.fail_fast,
+            recovery_timeout: self.request.recovery_timeout,
+            jobs: self.request.guidance.as_ref().and_then(|guidance| guidance.jobs).unwrap_or(1),
             outside,
         })
     }
@@ -273,13 +209,13 @@ impl CrashTestArgs {
     /// Returns the commands, if the test has them in place of a server. `--check` overrides that of a kept image.
     fn commands(&self) -> Result<Option<Commands>, Failure> {
         let usage = |message: &str| usage_error(anyhow!("{message}"));
-        let mut commands = match (&self.recheck, &self.run, &self.check) {
+        let mut commands = match (&self.request.recheck, &self.request.run, &self.request.check) {
             (Some(dir), ..) if dir.join(COMMANDS).exists() => {
                 Commands::read(dir).map_err(not_an_image(dir))?
             }
             (_, Some(run), Some(check)) => {
                 let here = std::env::current_dir().context("the current directory").map_err(set_up_error)?;
-                Commands::new(self.setup.clone(), run.clone(), check.clone(), here)
+                Commands::new(self.request.setup.clone(), run.clone(), check.clone(), here)
             }
             (.., Some(_)) => {
                 return Err(usage(
@@ -288,16 +224,16 @@ impl CrashTestArgs {
             }
             _ => return Ok(None),
         };
-        commands.check = self.check.clone().unwrap_or(commands.check);
+        commands.check = self.request.check.clone().unwrap_or(commands.check);
         if commands.run.trim().is_empty() || commands.check.trim().is_empty() {
             return Err(usage("--run and --check need a command\nhint: is a shell variable unset?"));
         }
-        if self.faults.contains(&Fault::Damage) {
+        if self.request.faults.contains(&Fault::Damage) {
             return Err(usage(
                 "--faults damage needs a server\nhint: a check fails on any damaged file; leave this fault out",
             ));
         }
-        for setting in &self.set {
+        for setting in &self.request.set {
             let model = setting.strip_prefix("disk=").and_then(|name| DiskModel::from_str(name, false).ok());
             commands.disk = model.ok_or_else(|| {
                 usage("--set takes only disk=ext4 or disk=strict here\nhint: commands have no parameters")
@@ -313,7 +249,7 @@ impl CrashTestArgs {
         let (adapter, options) = self.resolve()?;
         let settings = options.settings();
         settings.check().map_err(usage_error)?;
-        let spec = TestSpec::new(adapter, options, settings, &[], Environment::at(self.store.store.clone()))?;
+        let spec = TestSpec::new(adapter, options, settings, &[], Environment::at(self.store.to_owned()))?;
         let mut stored = spec.options.clone();
         if let Some(path) = &mut stored.node_bin {
             path.clone_from(&spec.node_bin);
@@ -331,15 +267,10 @@ impl CrashTestArgs {
             settings_text,
             settings: spec.settings,
             options: spec.options,
-            operations: self.operations,
-            skip_first_start: self.skip_first_start,
+            operations: self.request.operations,
+            skip_first_start: self.request.skip_first_start,
         })
     }
-}
-
-/// Restores the placeholders of a shell command, whose secrets are marked once its directory is known.
-fn parse_command(text: &str) -> Result<String, !> {
-    Ok(secrets::restore(text).into_owned())
 }
 
 /// Reads the settings of a kept image.
@@ -375,11 +306,4 @@ fn not_an_image(dir: &Path) -> impl Fn(anyhow::Error) -> Failure {
         let hint = "hint: name a directory like ordeal-runs/crash-tests/latest/failure-1";
         input_error(error.context(format!("--recheck {}\n{hint}", dir.display())))
     }
-}
-
-fn positive_time(text: &str) -> Result<Duration, String> {
-    const TIME_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-    let time = time::parse(text)?;
-    let is_valid = (Duration::from_millis(1)..=TIME_MAX).contains(&time);
-    is_valid.then_some(time).ok_or_else(|| "expected a time from 1ms to a year".to_owned())
 }

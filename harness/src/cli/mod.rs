@@ -18,7 +18,6 @@ mod nightly;
 mod outfile;
 mod output;
 mod own_program;
-mod real_time;
 mod replay;
 mod replay_confidence;
 mod report;
@@ -39,6 +38,7 @@ use clap::{Args, Subcommand};
 use ordeal_output::exit::Cause;
 use ordeal_output::failure::Failure;
 use ordeal_output::progress::say;
+use ordeal_run::request::RunRequest;
 use ordeal_run::spec::FileAdapter;
 
 use crate::doctor::{self, DoctorArgs};
@@ -91,6 +91,14 @@ pub enum HarnessCommand {
 impl HarnessCommand {
     /// The headings that the help of several commands shares, in their order.
     pub const HELP_HEADINGS: &[&str] = &ordeal_plan::headings::ALL;
+
+    /// Returns its request, if it is `ordeal run`.
+    pub(crate) fn run_request(&mut self) -> Option<&mut RunRequest> {
+        match self {
+            HarnessCommand::Run(args) => Some(&mut args.request.0),
+            _ => None,
+        }
+    }
 
     /// Runs the command and returns its exit code.
     pub fn execute(self) -> ExitCode {

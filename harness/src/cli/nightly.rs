@@ -1,31 +1,36 @@
 //! `ordeal nightly` and `ordeal nightly merge`.
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use ordeal_base::units::millis;
+use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_lab::clocks::Speed;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
 use ordeal_output::secrets;
-use ordeal_plan::maelstrom;
+use ordeal_plan::{Options, Strategy, WorkloadName, maelstrom};
 use ordeal_run::episodes::time_for_roles;
+use ordeal_run::request::RunRequest;
 use ordeal_run::spec::FileAdapter;
 use ordeal_system::System;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
 use crate::nightly::build::Build;
-use crate::nightly::config::{Config, Settings, Time, crash_test_args, parse_size};
+use crate::nightly::config::{Config, Settings, Time, parse_size};
 use crate::nightly::merge::{self, Source};
+use crate::nightly::policy::JOB_BYTES;
+use crate::nightly::recipe::Request;
 use crate::nightly::record::{Record, State};
 use crate::nightly::report::{Report, duration};
 use crate::nightly::shard::Shard;
 use crate::nightly::store::{DEFAULT_STORE, Store, note_failed_start, read_records};
-use crate::nightly::{profiles, runner};
+use crate::nightly::{executor, profiles};
 use crate::run::child::dry_run;
+use crate::run::crash_request::CrashRequest;
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
 const MAX_DISK_BYTES: u64 = 5 << 30;
@@ -131,11 +136,11 @@ struct Target {
     #[arg(long, value_name = "NAME")]
     workload: Option<String>,
     /// The system's consistency model, as for `ordeal run`. Workloads that cannot be checked against it are skipped
-    #[arg(long, value_name = "MODELS")]
-    consistency_models: Option<String>,
+    #[arg(long, value_name = "MODELS", value_delimiter = ',')]
+    consistency_models: Vec<ConsistencyModel>,
     /// The strategy of every run, as for `ordeal run` [default: that of each profile]
-    #[arg(long, value_name = "STRATEGY", value_parser = ["aimed", "uniform"])]
-    strategy: Option<String>,
+    #[arg(long, value_name = "STRATEGY", value_enum)]
+    strategy: Option<Strategy>,
     /// Run a Rust test of this test executable, with its workload, nemesis and settings
     #[arg(long, value_name = "PATH", requires = "test", conflicts_with = "system")]
     test_bin: Option<PathBuf>,
@@ -182,16 +187,19 @@ pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
     }
     let (store, mut records) = args.output.open().inspect_err(|failure| args.note_failed_start(failure))?;
     let build = Build::of(&settings, file.as_ref().map(|file| &*file.system), args.label.clone());
-    if let Err(error) = args.begin(settings, build, &mut records) {
-        let failure = usage_error(error);
-        // A night that has finished needs no resuming, and its results stand.
-        if !args.resume {
-            drop(store);
-            args.note_failed_start(&failure);
+    let target = match args.begin(settings, build, &mut records) {
+        Ok(target) => target,
+        Err(error) => {
+            let failure = usage_error(error);
+            // A night that has finished needs no resuming, and its results stand.
+            if !args.resume {
+                drop(store);
+                args.note_failed_start(&failure);
+            }
+            return Err(failure);
         }
-        return Err(failure);
-    }
-    runner::run(&store, &mut records, start);
+    };
+    let records = executor::run(&store, records, &target, start);
     if let Some(State::Aborted(error)) = records.last().map(|record| &record.state) {
         say(&format!("error: {error}"));
     }
@@ -218,12 +226,13 @@ impl NightlyArgs {
         let max_disk_bytes = self.output.max_disk.unwrap_or(MAX_DISK_BYTES);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
         let [first, most] =
-            [cores / 2, 2 * cores].map(|jobs| jobs.min(max_disk_bytes / (4 * runner::JOB_BYTES)).max(1));
+            [cores / 2, 2 * cores].map(|jobs| jobs.min(max_disk_bytes / (4 * JOB_BYTES)).max(1));
         let (run_ms, run_ms_max) =
             self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| (time.0, 0));
+        let target = self.target.options()?;
         let mut settings = Settings {
             system,
-            target: self.target.args()?,
+            target: RunRequest::of(target.clone()).flags(),
             upgrade_from: self.target.older_version()?,
             mutant: std::env::var("ORDEAL_MUTANT").ok().filter(|name| !name.is_empty()),
             budget_ms,
@@ -245,16 +254,18 @@ impl NightlyArgs {
             fail_fast: self.fail_fast,
             config: Config::default(),
         };
-        let mut args = settings.target.clone();
-        args.extend(settings.upgrade_from.iter().map(|old| format!("--upgrade-from={old}")));
-        args.push(format!("--time={}", Time(settings.run_ms)));
-        args.extend(self.speed.map(|speed| format!("--speed={speed}")));
-        dry_run(&args)
+        let usual = Options {
+            upgrade_from: settings.upgrade_from.as_ref().map(PathBuf::from),
+            time: Some(Duration::from_millis(settings.run_ms)),
+            speed: self.speed,
+            ..Options::default()
+        };
+        dry_run(&Request::from(RunRequest::of(usual)).flags_on(&target))
             .context("`ordeal run` refuses these settings\nhint: see `ordeal run --help`")
             .map_err(usage_error)?;
         file.iter().try_for_each(|file| file.system.load_images()).map_err(set_up_error)?;
         if let Some(path) = &self.config {
-            settings.config = read_config(path, &settings.target, self.speed)
+            settings.config = read_config(path, &target, self.speed)
                 .with_context(|| format!("{}\n{CONFIG_HINT}", path.display()))
                 .map_err(input_error)?;
         }
@@ -318,8 +329,8 @@ impl NightlyArgs {
         Ok(())
     }
 
-    /// Makes tonight's record the last of `records`.
-    fn begin(&self, settings: Settings, build: Build, records: &mut Vec<Record>) -> anyhow::Result<()> {
+    /// Makes tonight's record the last of `records`, and returns the settings that select its build.
+    fn begin(&self, settings: Settings, build: Build, records: &mut Vec<Record>) -> anyhow::Result<Options> {
         let unfinished = records.last_mut().filter(|record| self.resume && record.state != State::Finished);
         let verb = if let Some(Record { settings: stored, build: first, .. }) = unfinished {
             let is_named =
@@ -328,7 +339,7 @@ impl NightlyArgs {
                 say(&format!("warning: the build has changed, but this night counts as one of {first}"));
             }
             ensure!(
-                (settings.target.is_empty() || settings.target == stored.target)
+                (settings.target.is_empty() || settings.target_options()? == stored.target_options()?)
                     && ((self.config.is_none() && self.profile.is_empty())
                         || settings.config == stored.config)
                     && (settings.upgrade_from.is_none() || settings.upgrade_from == stored.upgrade_from)
@@ -361,7 +372,7 @@ impl NightlyArgs {
         };
         check_one_system(records.iter())?;
         let Record { id, settings, .. } = &records[records.len() - 1];
-        let (jobs, bytes_min) = (settings.jobs, settings.jobs * runner::JOB_BYTES);
+        let (jobs, bytes_min) = (settings.jobs, settings.jobs * JOB_BYTES);
         ensure!(
             settings.max_disk_bytes >= bytes_min,
             "--max-disk is too small for --jobs {jobs}\nhint: allow at least {}MiB",
@@ -369,7 +380,7 @@ impl NightlyArgs {
         );
         let (budget, store) = (duration(settings.budget_ms), self.output.store.display());
         say(&format!("{verb} night {id}: budget {budget}, jobs {jobs}, results in {store}"));
-        Ok(())
+        settings.target_options()
     }
 }
 
@@ -397,10 +408,12 @@ impl Target {
             config = profiles::for_test();
         }
         if self.workload.is_some() {
-            config.profiles.retain(|profile| profile.args.iter().all(|arg| !arg.starts_with("--workload")));
+            config
+                .profiles
+                .retain(|profile| profile.run_request().is_none_or(|run| run.options.workload.is_none()));
         }
         // The canary is a violation of the default consistency model, with the default workload and strategy.
-        if self.workload.is_some() || self.consistency_models.is_some() || self.strategy.is_some() {
+        if self.workload.is_some() || !self.consistency_models.is_empty() || self.strategy.is_some() {
             config.canary = Some(Vec::new());
         }
         Ok((name, config, file))
@@ -408,7 +421,7 @@ impl Target {
 
     /// Returns whether the default profile draws its conditions. A Rust test and a Maelstrom node have their own.
     fn draws_conditions(&self) -> bool {
-        self.strategy.as_deref() != Some("uniform")
+        self.strategy != Some(Strategy::Uniform)
             && self.test.is_none()
             && self.system.as_deref() != Some(maelstrom::SYSTEM)
     }
@@ -420,20 +433,22 @@ impl Target {
         self.upgrade_from.as_deref().map(text).transpose()
     }
 
-    fn args(&self) -> Result<Vec<String>, Failure> {
-        let mut args = Vec::from_iter(self.system.iter().map(|system| format!("--system={system}")));
-        if let Some(path) = &self.node_bin {
-            args.push(format!("--node-bin={}", resolve(path)?));
-        }
-        args.extend(self.workload.iter().map(|workload| format!("--workload={workload}")));
-        if let Some((path, test)) = self.test_bin.as_ref().zip(self.test.as_ref()) {
-            args.extend([format!("--test-bin={}", resolve(path)?), format!("--test={test}")]);
-        }
-        args.extend(self.consistency_models.iter().map(|models| format!("--consistency-models={models}")));
-        args.extend(self.strategy.iter().map(|strategy| format!("--strategy={strategy}")));
-        args.extend(self.set.iter().map(|set| format!("--set={set}")));
-        args.extend(self.node_arg.iter().map(|arg| format!("--node-arg={arg}")));
-        Ok(args)
+    /// Returns the settings that every run gets.
+    fn options(&self) -> Result<Options, Failure> {
+        let executable =
+            |path: &Option<PathBuf>| path.as_deref().map(|path| resolve(path).map(PathBuf::from)).transpose();
+        Ok(Options {
+            system: self.system.clone(),
+            set: self.set.clone(),
+            workload: self.workload.as_deref().map(WorkloadName::from),
+            consistency_models: self.consistency_models.clone(),
+            strategy: self.strategy,
+            test_bin: executable(&self.test_bin)?,
+            test: self.test.clone(),
+            node_bin: executable(&self.node_bin)?,
+            node_args: self.node_arg.clone(),
+            ..Options::default()
+        })
     }
 }
 
@@ -495,25 +510,30 @@ fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> (u64, u64) {
 }
 
 /// Reads a configuration file, and has `ordeal run` check its arguments.
-fn read_config(path: &Path, target: &[String], speed: Option<Speed>) -> anyhow::Result<Config> {
+fn read_config(path: &Path, target: &Options, speed: Option<Speed>) -> anyhow::Result<Config> {
     let mut config = Config::read(path)?;
     config.speed = speed.map(Speed::factor).or(config.speed);
+    let check_run = |mut request: RunRequest| {
+        config.add_speed(&mut request);
+        dry_run(&Request::from(request).flags_on(target))
+    };
     if config.speed.is_some() && speed.is_none() {
-        dry_run(&config.with_speed(target.to_vec())).context("speed")?;
+        check_run(RunRequest::default()).context("speed")?;
     }
     for profile in config.profiles.iter().filter(|profile| !profile.optional && profile.weight > 0.0) {
-        if profile.is_crash_test {
-            let checked = super::crash_test::check_args(crash_test_args(target, &profile.args));
-            checked.with_context(|| format!("profile {:?}", profile.name))?;
-            continue;
-        }
-        let mut args = [target, &profile.args].concat();
-        args.extend(profile.scenarios.iter().map(|name| format!("--scenario={name}")));
-        args.extend(profile.time.map(|time| format!("--time={time}")));
-        dry_run(&config.with_speed(args)).with_context(|| format!("profile {:?}", profile.name))?;
+        let checked = match profile.request()? {
+            Request::Run(mut request) => {
+                request.scenario.clone_from(&profile.scenarios);
+                request.options.time = profile.time.map(|time| Duration::from_millis(time.0));
+                check_run(*request)
+            }
+            request @ Request::CrashTest(_) => CrashRequest::parse(&request.flags_on(target))
+                .and_then(|request| super::crash_test::check(&request)),
+        };
+        checked.with_context(|| format!("profile {:?}", profile.name))?;
     }
     if !config.canary().is_empty() {
-        dry_run(&config.with_speed([target, config.canary()].concat())).context("canary")?;
+        RunRequest::parse(config.canary()).and_then(check_run).context("canary")?;
     }
     Ok(config)
 }

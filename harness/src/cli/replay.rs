@@ -8,7 +8,6 @@ use ordeal_lab::NetChoice;
 use ordeal_lab::clocks::Speed;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
-use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, Store};
 use ordeal_results::verdict::log_contrast::Contrast;
 use ordeal_run::amend::add_contrast;
@@ -21,8 +20,9 @@ use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error};
 use crate::local_cluster;
 use crate::local_cluster::kept::{self, KeepUpArgs};
 use crate::run::child::most_severe;
-use crate::run::pool::Pool;
-use crate::run::replay::{Replay, has};
+use crate::run::replay::Replay;
+use crate::run::reproducer::Reproducer;
+use crate::run::sought::{Gap, ReplayOutcome};
 use crate::shrink::Rate;
 
 const TIMES_DEFAULT: u32 = 10;
@@ -39,8 +39,8 @@ const TIMES_DEFAULT: u32 = 10;
     ordeal replay latest --confidence 99\n      \
         replay until it fails, or until the failure is gone with 99% confidence\n\n\
     A replay counts if it has the same exit code among its findings and, for a violation or a crash, the same kind: \
-    a stale read does not reproduce a lost write. Replays in which a fault could not be injected are left out. Each \
-    replay is stored as a run, and the rate is stored for `ordeal export`.\n\n\
+    a stale read does not reproduce a lost write, nor one panic another. Replays that could have missed the failure, \
+    because a fault or a check did not happen, are left out. Each replay is stored as a run, and the rate is stored for `ordeal export`.\n\n\
     Exit codes: the most severe one of all replays (see `ordeal run --help`); 3 the run is missing or has no \
     schedule. With --confidence they suit `git bisect run`: 0 the failure is gone, 1 it is present, 125 unknown, \
     128 the run is missing or the command line is wrong.")]
@@ -126,50 +126,54 @@ fn replay(args: &ReplayArgs) -> CommandResult {
         kept::check_unused(dir).map_err(set_up_error)?;
         jobs = Some(1);
     }
-    let mut pool = Pool::new(&original, args.net, args.store.store.clone(), jobs).map_err(set_up_error)?;
-    pool.keep_up.clone_from(&cluster_dir);
+    let mut reproducer =
+        Reproducer::new(&original, args.net, args.store.store.clone(), jobs).map_err(set_up_error)?;
+    reproducer.keep_up.clone_from(&cluster_dir);
     let (mut measured, mut results, mut fatal_error) = (Reproduction::default(), Vec::new(), None);
     let earlier = run.read_reproduction(&run.schedule()).unwrap_or_default();
     let mut trial =
-        args.confidence.map(|it| Trial::new(Rate { failed: earlier.failed, plays: earlier.replays }, it));
+        args.confidence.map(|it| Trial::new(Rate { failed: earlier.failed, runs: earlier.replays }, it));
     let planned = args.times.or(trial.as_ref().map(Trial::needed)).unwrap_or(TIMES_DEFAULT);
     let mut contrast = Contrast::of_failure(&run);
     // A trial makes up for replays that say nothing.
     for number in 1..=args.times.unwrap_or(if trial.is_some() { u32::MAX } else { planned }) {
         let times = planned.max(number);
-        let upcoming = vec![original.schedule.clone(); ((times - number) as usize).min(pool.jobs)];
-        let (result, took) = match pool.run_replay(&original.schedule, &upcoming) {
-            Ok(result) => result,
+        let upcoming = vec![original.schedule.clone(); ((times - number) as usize).min(reproducer.jobs)];
+        let attempt = match reproducer.run_replay(&original.schedule, &upcoming) {
+            Ok(attempt) => attempt,
             Err(error) => {
                 fatal_error = Some(error.context(format!("replay {number} of {times}")));
                 break;
             }
         };
-        let (is_finished, is_same) = (has(&result, Cause::Interrupted.code()), original.is_same(&result));
-        let other =
-            if !is_same && result.summary.exit == original.code { " (another kind of failure)" } else { "" };
-        say(&format!("replay {number} of {times}{other}: {}", describe(&result)));
-        let is_counted = is_same || !(is_finished || original.is_inconclusive(&result));
-        if is_counted {
-            measured.note(is_same, millis(took));
+        let is_same = attempt.outcome == ReplayOutcome::Recurred;
+        let is_finished = attempt.outcome == ReplayOutcome::Inconclusive(Gap::Interrupted);
+        let is_other_kind = !is_same && attempt.result.summary.exit == original.sought.code;
+        let other = if is_other_kind { " (another kind of failure)" } else { "" };
+        say(&format!("replay {number} of {times}{other}: {}", attempt.describe()));
+        let has_recurred = attempt.outcome.has_recurred();
+        if let Some(failed) = has_recurred {
+            measured.note(failed, millis(attempt.took));
         }
-        trial.iter_mut().for_each(|trial| trial.note(&result.summary, is_same, is_counted));
-        contrast.add_replay(&result, is_same);
-        results.push(result);
+        if let Some(trial) = &mut trial {
+            trial.note(has_recurred);
+        }
+        contrast.add_replay(&attempt.result, is_same);
+        results.push(attempt.result);
         if let Some(dir) = cluster_dir.as_deref().filter(|dir| kept::failed_run(dir).is_some()) {
             // A run that passed has no failure to reproduce, so any will do.
-            if is_same || original.code == 0 {
+            if is_same || original.sought.code == 0 {
                 kept::announce(dir);
                 break;
             }
             local_cluster::down(dir).map_err(set_up_error)?;
         }
-        if is_finished || pool.is_interrupted() || trial.as_ref().is_some_and(Trial::is_over) {
+        if is_finished || reproducer.is_interrupted() || trial.as_ref().is_some_and(Trial::is_over) {
             break;
         }
     }
-    let is_interrupted = pool.is_interrupted();
-    drop(pool);
+    let is_interrupted = reproducer.is_interrupted();
+    drop(reproducer);
     // A trial is meant for another build, whose logs differ for other reasons.
     if trial.is_none() {
         add_contrast(&run, &contrast);
@@ -191,7 +195,7 @@ fn replay(args: &ReplayArgs) -> CommandResult {
         Some(error) => say(&format!("{error:#}")),
         None => {}
     }
-    let rate = Rate { failed: measured.failed, plays: measured.replays };
+    let rate = Rate { failed: measured.failed, runs: measured.replays };
     let mut codes = Vec::from_iter(results.iter().map(|result| result.summary.exit));
     codes.extend(stopped_by.map(Cause::code).filter(|code| !is_interrupted || !codes.contains(code)));
     let (exit, conclusion) = match trial.as_ref().map(Trial::conclude).filter(|_| !is_interrupted) {
@@ -213,12 +217,12 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     let outcome = Replays {
         version: 1,
         run: run.name(),
-        code: original.code,
-        kind: original.kind,
+        code: original.sought.code,
+        kind: original.sought.kind,
         speed: original.other_speed.map(Speed::factor),
         per_minute: measured.per_minute(),
         same: rate.failed,
-        replays: rate.plays,
+        replays: rate.runs,
         low,
         high,
         codes,
@@ -236,16 +240,4 @@ pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir,
     }
     let replay = Replay::of(&run).map_err(input_error)?;
     Ok((run, replay))
-}
-
-/// Describes one replay in a line.
-pub(super) fn describe(result: &RunResult) -> String {
-    let named = result.clone().named();
-    let what = named.problems.first().map_or(&named.summary.sentence, |first| &first.text);
-    format!(
-        "exit code {}, run {}: {}",
-        result.summary.exit,
-        result.summary.run,
-        printable(what.lines().next().unwrap_or_default())
-    )
 }

@@ -1,8 +1,6 @@
 //! `ordeal replay --confidence`: decides whether a failure is gone, with the exit codes of `git bisect run`.
 
-use ordeal_output::exit::Cause;
 use ordeal_output::progress::say;
-use ordeal_results::artifacts::Summary;
 use serde::Serialize;
 
 use crate::shrink::{Rate, percent};
@@ -34,7 +32,7 @@ pub(super) struct Conclusion {
 
 impl Trial {
     pub(super) fn new(earlier: Rate, confidence_percent: f64) -> Trial {
-        if earlier.plays == 0 {
+        if earlier.runs == 0 {
             say(
                 "hint: the run's failure rate is unknown, so this takes many replays; to measure it, leave out --confidence on a build that fails",
             );
@@ -53,11 +51,13 @@ impl Trial {
         self.earlier.passes_for(self.luck_max, REPLAYS_MAX)
     }
 
-    /// A replay that crashed or had no verdict may have hidden the failure.
-    pub(super) fn note(&mut self, summary: &Summary, is_same: bool, is_counted: bool) {
-        let is_whole = [0, Cause::NotLinearizable.code(), Cause::Requirement.code()].contains(&summary.exit);
-        self.has_failed |= is_same;
-        *if is_counted && is_whole { &mut self.passed } else { &mut self.useless } += u32::from(!is_same);
+    /// Counts a replay. One that could have missed the failure says nothing.
+    pub(super) fn note(&mut self, has_recurred: Option<bool>) {
+        match has_recurred {
+            Some(true) => self.has_failed = true,
+            Some(false) => self.passed += 1,
+            None => self.useless += 1,
+        }
     }
 
     pub(super) fn is_over(&self) -> bool {

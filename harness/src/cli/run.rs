@@ -183,7 +183,7 @@ fn finish(
     output: &Output,
     reword: impl Fn(String) -> String,
 ) -> CommandResult {
-    super::real_time::replay_failure(result, spec);
+    crate::run::real_time::replay_failure(result, spec);
     crate::run::child::write_own_cpu_time(&spec.guidance);
     if output.json {
         return print_json(&result.json(), result.summary.exit);

@@ -7,7 +7,6 @@ use clap::Args;
 use ordeal_base::text::printable;
 use ordeal_base::units::millis;
 use ordeal_history::display::{counted, shell_word};
-use ordeal_lab::NetChoice;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
 use ordeal_plan::timing::repeated;
@@ -20,11 +19,12 @@ use ordeal_run::amend::add_contrast;
 use ordeal_system::ExternalSystem;
 
 use super::output::print;
-use super::{CommandResult, StoreArgs, input_error, set_up_error, time};
-use crate::run::pool::Pool;
-use crate::run::replay::{Replay, has, shown_ms, window_ms};
+use super::{CommandResult, StoreArgs, input_error, set_up_error};
+use crate::run::replay::{Replay, shown_ms, window_ms};
+use crate::run::reproducer::{Attempt, Reproducer};
+use crate::run::sought::{Gap, ReplayOutcome};
 use crate::shrink::conditions::{self, Candidate, UsualParameters};
-use crate::shrink::{FailingRuns, Oracle, OtherFailures, Rate, Shrunk, Trial, shrink};
+use crate::shrink::{FailingRuns, Oracle, OtherFailures, Rate, ShrinkRequest, Shrunk, Trial, shrink};
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]
@@ -43,18 +43,8 @@ pub struct ShrinkArgs {
     /// The name or path of a run
     #[arg(value_name = "RUN", default_value = LATEST)]
     run: String,
-    /// Time limit for all replays
-    #[arg(long, value_name = "TIME", default_value = "20m", value_parser = time::parse)]
-    budget: Duration,
-    /// Replays to run at once [default: one for each idle core, up to 8]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
-    jobs: Option<u16>,
-    /// Network backend
-    #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
-    net: NetChoice,
-    /// Look for the problem with this signature of `ordeal nightly`
-    #[arg(long, hide = true)]
-    signature: Option<String>,
+    #[command(flatten)]
+    request: ShrinkRequest,
     #[command(flatten)]
     store: StoreArgs,
 }
@@ -69,9 +59,7 @@ const LINES_SHOWN: usize = 5;
 /// An [`Oracle`] that executes each schedule as a real run.
 struct Replayer<'a> {
     original: &'a Replay,
-    pool: Pool<'a>,
-    /// The problem to look for, in place of the original's most serious one.
-    signature: Option<&'a str>,
+    reproducer: Reproducer<'a>,
     /// The run being shrunk, and the options of the schedule that it gets.
     run: &'a RunDir,
     /// The options of the run's own schedule.
@@ -91,14 +79,15 @@ struct Replayer<'a> {
 }
 
 pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
-    let until = Instant::now() + args.budget;
-    let (run, mut original) = super::replay::load(&Store::at(&args.store.store), &args.run, args.net)?;
-    if original.code == 0 {
+    let request = &args.request;
+    let until = Instant::now() + request.budget;
+    let (run, mut original) = super::replay::load(&Store::at(&args.store.store), &args.run, request.net)?;
+    if original.sought.code == 0 {
         let error =
             anyhow::anyhow!("run {} did not fail\nhint: `ordeal list` shows those that did", run.name());
         return Err(input_error(error));
     }
-    if original.code == Cause::Requirement.code() {
+    if original.sought.code == Cause::Requirement.code() {
         return Err(input_error(anyhow::anyhow!(
             "run {} completed too few operations, and a shorter run would complete even fewer\n\
              hint: `{}` shows how often that happens",
@@ -113,22 +102,29 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     {
         original.window_ms = None;
     }
-    // The diagnosis may be about another problem.
-    if args.signature.is_some() && matches!(run.state(), Ok(RunState::Judged(it)) if it.problems.len() > 1) {
-        (original.kind, original.window_ms) = (None, None);
+    if let Some(signature) = &request.signature
+        && let Ok(RunState::Judged(result)) = run.state()
+        && !result.problems.first().is_some_and(|first| first.has_signature(signature))
+    {
+        // The diagnosis is about the first problem. One that is not listed is a lesser anomaly of the history.
+        let problem = result.problems.iter().find(|problem| problem.has_signature(signature));
+        original.sought.code = problem.map_or(Cause::NotLinearizable, |problem| problem.cause).code();
+        original.sought.signature = Some(signature.clone());
+        original.sought.kind = None;
+        original.window_ms = None;
     }
     original.schedule.options.repeat = original.window_ms.map(|_| true);
     let stored = run.read_options().map_err(input_error)?;
     let replays = run.path().join("replays");
-    let pool = Pool::new(&original, args.net, replays.clone(), args.jobs).map_err(set_up_error)?;
-    say(&format!("looking for {} with {} replays at a time", original.failure(), pool.jobs));
+    let reproducer =
+        Reproducer::new(&original, request.net, replays.clone(), request.jobs).map_err(set_up_error)?;
+    say(&format!("looking for {} with {} replays at a time", original.failure(), reproducer.jobs));
     // The run's copy of the system file has the drawn values, so only the file itself knows the usual ones.
     let usual = usual_parameters(&stored);
     let (upcoming, measured, fatal_error) = Default::default();
     let mut replayer = Replayer {
         original: &original,
-        signature: args.signature.as_deref(),
-        pool,
+        reproducer,
         run: &run,
         stored: &stored,
         failing: FailingRuns::new(&run),
@@ -139,7 +135,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         reserved: if conditions::simpler(&original.schedule, &usual).is_empty() {
             Duration::ZERO
         } else {
-            args.budget / CONDITIONS_DIVISOR
+            request.budget / CONDITIONS_DIVISOR
         },
         replay_count: 0,
         contrast: Contrast::of_failure(&run),
@@ -149,9 +145,9 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     if let Some(shrunk) = &mut shrunk {
         replayer.reduce_conditions(shrunk, &usual);
     }
-    let Replayer { pool, mut failing, measured, replay_count, contrast, fatal_error, .. } = replayer;
-    let interrupted = pool.is_interrupted().then_some(Cause::Interrupted.code());
-    drop(pool);
+    let Replayer { reproducer, mut failing, measured, replay_count, contrast, fatal_error, .. } = replayer;
+    let interrupted = reproducer.is_interrupted().then_some(Cause::Interrupted.code());
+    drop(reproducer);
     let stored_best = shrunk.as_ref().map(|shrunk| {
         let measured = measured.get(&shrunk.schedule.to_string()).copied().unwrap_or_default();
         run.write_shrunk(&with_original_paths(&shrunk.schedule, &stored), &shrunk.to_string())?;
@@ -224,7 +220,7 @@ impl Replayer<'_> {
             shrunk.schedule = schedule;
             shrunk.rate = rate;
         }
-        shrunk.plays = self.replay_count;
+        shrunk.runs = self.replay_count;
     }
 
     /// Returns how often a candidate fails, or `None` if the budget is used up.
@@ -234,7 +230,7 @@ impl Replayer<'_> {
             if !self.has_time_for(schedule) {
                 return None;
             }
-            if rate.plays == 0 {
+            if rate.runs == 0 {
                 say(&printable(&format!("trying {change}")));
             }
             match self.run_one(schedule) {
@@ -254,45 +250,43 @@ impl Replayer<'_> {
         let needed = schedule.options.time.unwrap_or_default();
         let reserved = if self.failing.is_empty() { Duration::ZERO } else { self.reserved };
         let fits = self.replay_count == 0 || Instant::now() + needed + reserved < self.until;
-        fits && !self.pool.is_interrupted()
+        fits && !self.reproducer.is_interrupted()
     }
 
     /// Runs a schedule, retrying if its faults could not be injected: such a replay is inconclusive.
-    fn run_with_retries(&mut self, schedule: &Schedule) -> anyhow::Result<(RunResult, Duration)> {
+    fn run_with_retries(&mut self, schedule: &Schedule) -> anyhow::Result<Attempt> {
         // A sequential test usually needs the same schedule again.
-        let mut upcoming = self.upcoming.take().unwrap_or_else(|| vec![schedule.clone(); self.pool.jobs]);
-        upcoming.truncate(self.pool.jobs);
+        let mut upcoming =
+            self.upcoming.take().unwrap_or_else(|| vec![schedule.clone(); self.reproducer.jobs]);
+        upcoming.truncate(self.reproducer.jobs);
         for _ in 1..TRIES {
-            let (result, took) = self.pool.run_replay(schedule, &upcoming)?;
-            if has(&result, Cause::Interrupted.code()) || !self.original.is_inconclusive(&result) {
-                return Ok((result, took));
+            let attempt = self.reproducer.run_replay(schedule, &upcoming)?;
+            if attempt.outcome != ReplayOutcome::Inconclusive(Gap::Faults) {
+                return Ok(attempt);
             }
-            self.others.note(&result);
             // This includes the nodes' data. A failure to remove it only wastes space.
-            let _ = std::fs::remove_dir_all(result.dir.path());
+            let _ = std::fs::remove_dir_all(attempt.result.dir.path());
         }
-        self.pool.run_replay(schedule, &upcoming)
+        self.reproducer.run_replay(schedule, &upcoming)
     }
 
     fn run_one(&mut self, schedule: &Schedule) -> anyhow::Result<Option<Trial>> {
-        let (result, took) = self.run_with_retries(schedule)?;
+        let Attempt { result, outcome, took } = self.run_with_retries(schedule)?;
         self.others.note(&result);
-        if has(&result, Cause::Interrupted.code()) {
+        if outcome == ReplayOutcome::Inconclusive(Gap::Interrupted) {
             return Ok(None);
         }
         self.replay_count += 1;
-        let problems = self.signature.map(|_| result.distinct_problems()).unwrap_or_default();
         let RunResult { dir, summary, diagnosis, .. } = &result;
-        let failed = match self.signature {
-            Some(signature) => problems.iter().any(|problem| problem.has_signature(signature)),
-            None => self.original.is_same(&result),
-        };
+        let failed = outcome == ReplayOutcome::Recurred;
+        let is_overshadowed = !self.original.sought.leads(&result);
         self.contrast.add_replay(&result, failed);
         // The final reads may be the first to miss a write, long after the fault that lost it.
         let window =
             diagnosis.as_ref().and_then(|it| window_ms(dir, it)).filter(|_| has_episodes(&schedule.entries));
         let at_ms = match window {
-            _ if !failed || problems.len() > 1 => None,
+            // The times are those of the most serious problem.
+            _ if !failed || (is_overshadowed && result.distinct_problems().len() > 1) => None,
             Some((from_ms, until_ms)) => Some(if until_ms < summary.clients_ms { until_ms } else { from_ms }),
             None => shown_ms(&result)?,
         };
@@ -310,23 +304,12 @@ impl Replayer<'_> {
             so_far.failed, so_far.replays
         ));
         if failed {
-            self.failing.add(schedule, &result, self.is_overshadowed(&result))?;
+            self.failing.add(schedule, &result, is_overshadowed)?;
         } else {
             // A failure to remove it only wastes space.
             let _ = std::fs::remove_dir_all(dir.path());
         }
         Ok(Some(Trial { failed, at_ms }))
-    }
-
-    /// Returns whether a failing replay leads with another failure than the one that is looked for.
-    fn is_overshadowed(&self, result: &RunResult) -> bool {
-        match self.signature {
-            Some(signature) => !result.problems.first().is_some_and(|first| first.has_signature(signature)),
-            None => {
-                let kind = result.diagnosis.as_ref().and_then(|diagnosis| diagnosis.kinds.first());
-                kind != self.original.kind.as_ref()
-            }
-        }
     }
 
     /// Describes a schedule: `2 episodes, 3 rounds in 24.000 s`.

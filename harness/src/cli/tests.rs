@@ -6,14 +6,15 @@ use std::path::Path;
 
 use clap::{CommandFactory, Parser};
 use ordeal_history::Budget;
-use ordeal_output::exit::Cause;
-use ordeal_output::problem::Problem;
 use ordeal_plan::{FaultKind, Options, Plan, Schedule};
 use ordeal_results::artifacts::{EventLog, RunDir, RunResult, RunVerdict, Store, Summary};
 use ordeal_results::verdict::{RunFacts, conclude};
 
 use super::*;
 use crate::run::replay::Replay;
+use crate::run::sought::{Gap, ReplayOutcome, Sought};
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::{Problem, ProblemKind};
 
 #[derive(Parser)]
 #[command(name = "ordeal")]
@@ -425,11 +426,24 @@ fn a_replay_that_missed_faults_is_inconclusive() {
         .unwrap();
     let original = Replay::of(&run).unwrap();
     let mut other = RunResult::load(Summary { exit: 0, findings: vec![], ..failed.summary.clone() });
-    assert!(!original.is_inconclusive(&other), "it had its faults, and did not fail");
+    other.problems.clear();
+    other.summary.checks.clear();
+    assert_eq!(original.sought.assess(&other), ReplayOutcome::Passed);
     other.summary.faults[0].missed = 1;
-    assert!(original.is_inconclusive(&other));
-    other.summary.exit = failed.summary.exit;
-    assert!(!original.is_inconclusive(&other), "it failed anyway");
+    assert_eq!(original.sought.assess(&other), ReplayOutcome::Inconclusive(Gap::Faults));
+    let mut again = failed.clone();
+    again.summary.faults[0].missed = 1;
+    assert_eq!(original.sought.assess(&again), ReplayOutcome::Recurred);
+
+    // A crash is the same only by its signature, and shows that another failure is gone only if it left out no check.
+    let crash = |text: &str| Problem::new(ProblemKind::Crash, text);
+    let mut crashed = RunResult { problems: vec![crash("the log is torn")], ..other };
+    crashed.summary.exit = Cause::Cluster.code();
+    let assess =
+        |text, replay: &RunResult| Sought::of_group(12, &crash(text).signature).assess(replay).has_recurred();
+    assert_eq!([assess("the log is torn", &crashed), assess("no lock", &crashed)], [Some(true), Some(false)]);
+    crashed.problems.push(Problem::new(ProblemKind::SetUp, "a fault failed"));
+    assert_eq!([assess("the log is torn", &crashed), assess("no lock", &crashed)], [Some(true), None]);
 }
 
 #[test]

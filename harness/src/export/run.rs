@@ -226,7 +226,7 @@ fn rate(export: &RunExport<'_>) -> String {
     let rate = match export.rate {
         Some(it) => {
             let (rate, seconds) =
-                (Rate { failed: it.failed, plays: it.replays }, it.time_ms / u64::from(it.replays) / 1_000);
+                (Rate { failed: it.failed, runs: it.replays }, it.time_ms / u64::from(it.replays) / 1_000);
             format!("Replays take about {seconds} s, and failed in the same way in {rate}.")
         }
         None => "Its reproduction rate was not measured.".to_owned(),

@@ -48,12 +48,11 @@ impl fmt::Display for Build {
 
 /// Returns the executables that flags name, and what the words of the commands to crash may stand for.
 fn programs(settings: &Settings) -> Vec<PathBuf> {
-    let flags = settings.target.iter().filter_map(|arg| arg.split_once('='));
-    let mut paths =
-        Vec::from_iter(flags.filter(|(flag, _)| flag.ends_with("-bin")).map(|(_, path)| path.into()));
+    let target = settings.target_options().unwrap_or_default();
+    let mut paths = Vec::from_iter(target.node_bin.into_iter().chain(target.test_bin));
     let search_path = Vec::from_iter(std::env::var_os("PATH").iter().flat_map(std::env::split_paths));
     for command in settings.config.profiles.iter().filter_map(|profile| profile.command()) {
-        let words = shlex::split(command).unwrap_or_default();
+        let words = shlex::split(&command).unwrap_or_default();
         let program = words
             .first()
             .and_then(|name| search_path.iter().map(|dir| dir.join(name)).find(|it| it.is_file()));

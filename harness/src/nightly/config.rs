@@ -6,37 +6,23 @@ use std::io::Read;
 use std::path::Path;
 use std::str::FromStr;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use ordeal_base::units::millis;
 use ordeal_harness_store::scenario;
 use ordeal_lab::clocks::Speed;
 use ordeal_output::secrets;
+use ordeal_plan::Options;
+use ordeal_run::request::RunRequest;
 use serde::{Deserialize, Serialize};
 
 use super::known::KnownFailure;
+use super::recipe::Request;
 use super::shard::Shard;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const TIME_MS_MAX: u64 = 30 * 24 * 3_600_000;
-/// Flags of `ordeal run` and `ordeal crash-test` that a profile must not set.
-const RESERVED: [&str; 11] = [
-    "--recheck",
-    "--seed",
-    "--store",
-    "--json",
-    "--dry-run",
-    "--time",
-    "--scenario",
-    "--system",
-    "--compose",
-    "--help",
-    "-h",
-];
-
 /// The flags that set a parameter of the system. They can be repeated.
-pub(super) const PARAMETER_FLAGS: [&str; 2] = ["--node-arg", "--set"];
-/// A run with one of these flags does not get the night's speed: it has its own, or needs real time.
-const OWN_SPEED: [&str; 4] = ["--speed", "--schedule", "--scenario", "--require"];
+const PARAMETER_FLAGS: [&str; 2] = ["--node-arg", "--set"];
 
 /// The configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -126,6 +112,11 @@ pub(crate) struct Settings {
 pub(crate) struct Time(pub(crate) u64);
 
 impl Settings {
+    /// Parses the target, and restores its secrets as far as they are known here.
+    pub(crate) fn target_options(&self) -> anyhow::Result<Options> {
+        Ok(RunRequest::parse(&self.target)?.options)
+    }
+
     /// Masks the arguments of the night's runs, which get their secrets back when they start. A stored placeholder may be
     /// another machine's, and becomes this one's if its value is known here.
     pub(crate) fn mask_secrets(&mut self) {
@@ -190,7 +181,7 @@ impl Config {
         Config::parse(&ordeal_history::text::decode(&bytes).context("TOML files must be saved as UTF-8")?)
     }
 
-    fn parse(text: &str) -> anyhow::Result<Config> {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Config> {
         let config: Config = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = before.filter(|byte| *byte == b'\n').count() + 1;
@@ -201,7 +192,9 @@ impl Config {
             ensure!(names.insert(&profile.name), "two profiles are named {:?}", profile.name);
             profile.check().with_context(|| format!("profile {:?}", profile.name))?;
         }
-        check_args(config.canary()).context("canary")?;
+        Request::parse(false, config.canary())
+            .and_then(|request| check_request(&request))
+            .context("canary")?;
         ensure!(config.triage_percent.is_none_or(|share| share <= 90), "triage-percent must be 0 to 90");
         ensure!(config.speed.is_none_or(|it| Speed::new(it).is_some()), "speed must be 1 to {}", Speed::MAX);
         for known in &config.known {
@@ -214,23 +207,30 @@ impl Config {
         self.canary.as_deref().unwrap_or_default()
     }
 
-    /// Adds the night's speed to the arguments of a new run. Its schedule keeps that speed for later nights.
-    pub(crate) fn with_speed(&self, mut args: Vec<String>) -> Vec<String> {
-        if !has_own_speed(&args) {
-            args.extend(self.speed.map(|speed| format!("--speed={speed}")));
+    /// Adds the night's speed to the request for a new run. Its schedule keeps that speed for later nights.
+    pub(crate) fn add_speed(&self, request: &mut RunRequest) {
+        if !has_own_speed(request) {
+            request.options.speed = self.speed.and_then(Speed::new);
         }
-        args
     }
 }
 
 impl Profile {
-    pub(crate) fn has_flag(&self, flag: &str) -> bool {
-        self.args.iter().any(|arg| flag_name(arg) == flag)
+    pub(crate) fn request(&self) -> anyhow::Result<Request> {
+        Request::parse(self.is_crash_test, &self.args)
+    }
+
+    /// Returns its request, if it is a run whose flags are valid.
+    pub(crate) fn run_request(&self) -> Option<RunRequest> {
+        self.request().ok()?.run().cloned()
     }
 
     /// Returns the shell command that it crashes, if it tests commands in place of the system.
-    pub(crate) fn command(&self) -> Option<&str> {
-        crashed_command(&self.args).filter(|_| self.is_crash_test)
+    pub(crate) fn command(&self) -> Option<String> {
+        match self.request() {
+            Ok(Request::CrashTest(request)) => request.run,
+            _ => None,
+        }
     }
 
     fn check(&self) -> anyhow::Result<()> {
@@ -247,7 +247,12 @@ impl Profile {
             );
         }
         ensure!(self.scenarios.is_empty() || self.time.is_none(), "scenarios set their own time");
-        check_args(&self.args)
+        match self.request() {
+            Ok(request) => check_request(&request),
+            // The night skips it, with this error.
+            Err(_) if self.optional || self.weight == 0.0 => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -304,34 +309,36 @@ pub(super) fn is_plain_name(name: &str) -> bool {
     (1..=64).contains(&name.len()) && name.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_".contains(&c))
 }
 
-/// Whether a run with these arguments does not get the night's speed.
-pub(super) fn has_own_speed(args: &[String]) -> bool {
-    args.iter().any(|arg| OWN_SPEED.contains(&flag_name(arg)))
+/// Whether a run does not get the night's speed: it has its own, or needs real time.
+pub(super) fn has_own_speed(request: &RunRequest) -> bool {
+    request.options.speed.is_some()
+        || request.schedule.is_some()
+        || !request.scenario.is_empty()
+        || !request.require.is_empty()
 }
 
-/// Returns the arguments of a crash test: those of `target` that apply to it, and its own.
-pub(crate) fn crash_test_args(target: &[String], own: &[String]) -> Vec<String> {
-    let applies = |arg: &&String| crashed_command(own).is_none() && flag_name(arg) != "--strategy";
-    target.iter().filter(applies).chain(own).cloned().collect()
-}
-
-fn crashed_command(args: &[String]) -> Option<&str> {
-    let at = args.iter().position(|arg| flag_name(arg) == "--run")?;
-    args[at].strip_prefix("--run=").or(args.get(at + 1).map(String::as_str))
-}
-
-pub(super) fn flag_name(arg: &str) -> &str {
+fn flag_name(arg: &str) -> &str {
     arg.split_once('=').map_or(arg, |(name, _)| name)
 }
 
-fn check_args(args: &[String]) -> anyhow::Result<()> {
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        if arg == "--node-arg" {
-            args.next();
-        } else if RESERVED.contains(&flag_name(arg)) {
-            bail!("nightly sets {} itself (profiles have the keys `time` and `scenarios`)", flag_name(arg));
-        }
+/// Refuses the settings that a night makes itself.
+fn check_request(request: &Request) -> anyhow::Result<()> {
+    let reserved = match request {
+        Request::Run(run) => [
+            ("--seed", run.options.seed.is_some()),
+            ("--time", run.options.time.is_some() || run.options.auto_time),
+            ("--system", run.options.system.is_some()),
+            ("--scenario", !run.scenario.is_empty()),
+        ],
+        Request::CrashTest(test) => [
+            ("--seed", test.seed.is_some()),
+            ("--time", test.time.is_some()),
+            ("--system", test.system.is_some()),
+            ("--recheck", test.recheck.is_some()),
+        ],
+    };
+    for (flag, is_set) in reserved {
+        ensure!(!is_set, "nightly sets {flag} itself (profiles have the keys `time` and `scenarios`)");
     }
     Ok(())
 }
@@ -355,6 +362,8 @@ mod tests {
             ("profile = [{name=''}]", "1 to 64"),
             ("profile = [{name='a', weight=nan}]", "weight"),
             ("profile = [{name='a', args=['--store=/']}]", "--store"),
+            ("profile = [{name='a', optional=true, args=['--seed', '1']}]", "sets --seed itself"),
+            ("canary = ['--compose=file']", "sets --system itself"),
             ("profile = [{name='a', scenarios=['figure9']}]", "figure9"),
             ("known = [{signature=' ', reason=''}]", "is empty"),
             ("known = [{signature='a', reason='', faults=['pauses']}]", "no fault kind"),
@@ -377,9 +386,14 @@ mod tests {
     #[test]
     fn runs_that_need_their_own_speed_keep_it() {
         let config = Config::parse("speed = 5").unwrap();
-        assert_eq!(config.with_speed(vec!["--nodes=3".to_owned()]), ["--nodes=3", "--speed=5"]);
-        for arg in ["--speed=2", "--scenario=backup", "--require"] {
-            assert_eq!(config.with_speed(vec![arg.to_owned()]), [arg]);
+        let with_speed = |flag: &str| {
+            let mut request = RunRequest::parse(&[flag.to_owned()]).unwrap();
+            config.add_speed(&mut request);
+            request.flags()
+        };
+        assert_eq!(with_speed("--nodes=3"), ["--speed=5", "--nodes=3"]);
+        for flag in ["--speed=2", "--scenario=backup", "--require=gap<1s"] {
+            assert_eq!(with_speed(flag), [flag]);
         }
     }
 

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ordeal_output::problem::Problem;
 use ordeal_report::diagnosis::log_rows;
-use ordeal_results::artifacts::{RunDir, RunResult, SHRUNK_RUN, named_diagnosis};
+use ordeal_results::artifacts::{RunDir, SHRUNK_RUN, named_diagnosis};
 use ordeal_results::verdict::log_contrast::{Contrast, LogKinds};
 use ordeal_run::amend::add_contrast;
 use serde::{Deserialize, Serialize};
@@ -33,15 +34,14 @@ pub(super) struct NightKinds {
 }
 
 impl NightKinds {
-    /// Counts a run that has passed or found a bug.
-    pub(super) fn note(&mut self, result: Option<&RunResult>) {
-        let Some(result) = result else { return };
-        if result.summary.exit == 0 {
-            self.passing.add(&LogKinds::of_run(&result.dir));
-        } else if let Some(problem) = result.problems.first().filter(|problem| problem.is_bug())
+    /// Counts the `kinds` of a run with this exit code and most serious problem, if it has passed or found a bug.
+    pub(super) fn note(&mut self, code: u8, problem: Option<&Problem>, kinds: &LogKinds) {
+        if code == 0 {
+            self.passing.add(kinds);
+        } else if let Some(problem) = problem.filter(|problem| problem.is_bug())
             && (self.failing.len() < SIGNATURES_MAX || self.failing.contains_key(&problem.signature))
         {
-            self.failing.entry(problem.signature.clone()).or_default().add(&LogKinds::of_run(&result.dir));
+            self.failing.entry(problem.signature.clone()).or_default().add(kinds);
         }
     }
 }

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
 use ordeal_output::problem::Problem;
-use ordeal_output::problem::signature::{symptom_of, without_loss};
+use ordeal_output::problem::signature::without_loss;
 use ordeal_plan::FaultKind;
-use ordeal_results::artifacts::RunResult;
-use ordeal_results::verdict::occurrences;
 use serde::{Deserialize, Serialize};
 
-use super::record::{Record, group_id};
+use super::outcome::Failure;
+use super::record::Record;
+use crate::run::names::{group_id, is_name_of};
 
 /// An entry of the configuration. A failure must meet all of its conditions.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -31,16 +31,7 @@ pub(crate) struct KnownFailure {
     profile: Option<String>,
     /// Text that a node must have logged.
     #[serde(skip_serializing_if = "Option::is_none")]
-    log: Option<String>,
-}
-
-/// One problem of one run.
-pub(super) struct Failure<'a> {
-    pub(super) problem: &'a Problem,
-    /// The profile from which the run or its schedule came.
-    pub(super) profile: Option<&'a str>,
-    /// A crash test has none.
-    pub(super) run: Option<&'a RunResult>,
+    pub(super) log: Option<String>,
 }
 
 /// The entries of a night.
@@ -70,8 +61,11 @@ impl Known {
         split
     }
 
-    pub(super) fn accepting(&self, failure: &Failure<'_>) -> Option<&KnownFailure> {
-        self.entries.iter().find(|entry| self.names(entry, failure.problem) && entry.applies_to(failure))
+    /// `profile` is the one from which the run or its schedule came.
+    pub(super) fn accepting(&self, failure: &Failure, profile: Option<&str>) -> Option<&KnownFailure> {
+        self.entries
+            .iter()
+            .find(|entry| self.names(entry, &failure.problem) && entry.applies_to(failure, profile))
     }
 
     /// Returns whether an entry accepts every failure of this problem's group.
@@ -123,20 +117,19 @@ impl KnownFailure {
         Ok(())
     }
 
-    fn applies_to(&self, failure: &Failure<'_>) -> bool {
-        let workload = failure.run.map(|run| occurrences::workload(run, failure.problem));
-        (self.profile.is_none() || self.profile.as_deref() == failure.profile)
-            && (self.workload.is_none() || self.workload == workload)
+    fn applies_to(&self, failure: &Failure, profile: Option<&str>) -> bool {
+        (self.profile.is_none() || self.profile.as_deref() == profile)
+            && (self.workload.is_none() || self.workload == failure.workload)
             && (self.faults.is_empty() || self.has_its_faults(failure))
-            && self.log.as_ref().is_none_or(|text| failure.has_logged(text))
+            && self.log.as_ref().is_none_or(|text| failure.logged.contains(text))
     }
 
-    fn has_its_faults(&self, failure: &Failure<'_>) -> bool {
-        let Some(run) = failure.run else { return false };
+    fn has_its_faults(&self, failure: &Failure) -> bool {
+        let Some(suspects) = &failure.suspects else { return false };
         let is_listed = |kind: &FaultKind| {
             self.faults.iter().any(|name| name == kind.name() || name == kind.category().name())
         };
-        occurrences::suspects(run, failure.problem).iter().all(|kinds| kinds.iter().any(is_listed))
+        suspects.iter().all(|kinds| kinds.iter().any(is_listed))
     }
 
     fn conditions(&self) -> Vec<String> {
@@ -153,21 +146,6 @@ impl KnownFailure {
         }
         conditions
     }
-}
-
-impl Failure<'_> {
-    fn has_logged(&self, text: &str) -> bool {
-        let Some(RunResult { dir, .. }) = self.run else {
-            return self.problem.output.iter().any(|line| line.contains(text));
-        };
-        dir.logged_nodes().iter().any(|node| dir.log_contains(node, &[text]))
-    }
-}
-
-/// Returns whether `text` is the id of a signature, or all of it.
-pub(super) fn is_name_of(text: &str, signature: &str) -> bool {
-    let text = text.trim();
-    text == signature || text == symptom_of(signature) || text.eq_ignore_ascii_case(&group_id(signature))
 }
 
 /// Returns whether `text` is a part of a signature, or its id with or without its effect. Records of version 1 have

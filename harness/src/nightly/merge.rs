@@ -86,7 +86,7 @@ pub(crate) fn merge(
 }
 
 /// Adds the records that are new or have been resumed, and returns their ids.
-fn add_records(records: &mut Vec<Record>, sources: &[&Source<'_>]) -> BTreeSet<String> {
+pub(super) fn add_records(records: &mut Vec<Record>, sources: &[&Source<'_>]) -> BTreeSet<String> {
     // Two merges differ even if the clock was set back.
     let last_ms = records.iter().filter_map(|record| record.merged_ms).max().unwrap_or(0);
     let now_ms = jiff::Timestamp::now().as_millisecond().max(last_ms.saturating_add(1));

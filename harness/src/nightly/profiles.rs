@@ -2,63 +2,68 @@
 //!
 //! Most runs belong to the profile `default`, which draws its conditions. The others are different kinds of test.
 
+use std::time::Duration;
+
+use ordeal_crash::Fault;
+use ordeal_lab::clocks::Speed;
+use ordeal_plan::FaultKind::{Damage, Disk, Kill, Members, Packets, Partition, Pause, Power, Transfer};
+use ordeal_plan::{FaultKind, FaultSelection, KindSet, Options, ReadLevel, Start, Variation};
+use ordeal_run::request::RunRequest;
 use ordeal_system::external::SystemSummary;
 use ordeal_workload::registry;
 
-use super::config::{Config, Profile, flag_name};
+use super::config::{Config, Profile};
+use crate::run::crash_request::CrashRequest;
 
 /// The profile that runs before all others.
 pub(super) const DEFAULT: &str = "default";
 /// The profile of long outages at a higher speed.
 pub(crate) const FAST_OUTAGES: &str = "fast-outages";
-/// With this argument the default profile draws everything that it can.
-pub(super) const VARY_ALL: &str = "--vary=all";
-/// It then takes over the weights of the profiles that it replaces. In a replicated system, where the order of faults
-/// matters most, it gets this weight instead.
+/// The default profile takes over the weights of the profiles that it replaces. In a replicated system, where the order of
+/// faults matters most, it gets this weight instead.
 const REPLICATED_WEIGHT: f64 = 60.0;
-/// The flags of the conditions that it draws.
-const DRAWN_FLAGS: [&str; 7] =
-    ["--nodes", "--groups", "--replicas", "--workload", "--read-level", "--node-arg", "--faults"];
-/// Name, weight and arguments.
-const STORE: &[(&str, f64, &str)] = &[
-    ("five-nodes", 2.0, "--nodes=5"),
-    ("four-nodes", 1.0, "--nodes=4"),
-    ("one-node", 0.5, "--nodes=1"),
-    ("migration", 3.0, "--groups=3"),
-    ("migration-bank", 1.0, "--groups=2 --nodes=5 --replicas=3 --workload=bank"),
-    ("follower-reads", 1.0, "--read-level=follower"),
-    ("network", 1.0, "--faults=partition,packets,pause"),
-    ("storage", 1.0, "--faults=kill,power,disk,damage,partition"),
-    ("membership", 1.0, "--faults=members,transfer,kill,partition"),
-    ("swarm", 1.0, "--faults=swarm"),
-    ("stalls", 2.0, STALLS),
-];
-pub(super) const STALLS: &str = "--faults=all,stalls";
-const OUTAGES: &str = "--nemesis=long-outage";
 /// The second episode measures the failover time, which sets the length of the stalls.
-const SNAPSHOTS: &str = "--nemesis=lagging-follower,depose-leader";
-const CRASH_STATES: &str = "--faults=kill,power --audit-time=15s";
-const NETWORK: &str = "network";
-const FAULT_MIXES: [(&str, &[&str]); 2] =
-    [(NETWORK, &["partition", "packets", "pause"]), ("storage", &["kill", "power", "disk"])];
+const SNAPSHOT_EPISODES: [&str; 2] = ["lagging-follower", "depose-leader"];
+const NETWORK_FAULTS: [FaultKind; 3] = [Partition, Packets, Pause];
 
 /// The defaults for the built-in store.
 pub(crate) fn for_store(node_args: &[String]) -> Config {
-    let mut profiles = vec![required(DEFAULT, 4.0, Vec::new())];
-    profiles.extend(STORE.iter().map(|(name, weight, args)| optional(name, *weight, args)));
+    let groups = |count| Options { groups: Some(count), ..Options::default() };
+    let bank = Options { nodes: Some(5), replicas: Some(3), workload: Some("bank".into()), ..groups(2) };
+    let follower_reads = Options { read_level: Some(ReadLevel::Follower), ..Options::default() };
+    let mut profiles = vec![
+        required(DEFAULT, 4.0, Vec::new()),
+        optional("five-nodes", 2.0, &nodes(5)),
+        optional("four-nodes", 1.0, &nodes(4)),
+        optional("one-node", 0.5, &nodes(1)),
+        optional("migration", 3.0, &RunRequest::of(groups(3))),
+        optional("migration-bank", 1.0, &RunRequest::of(bank)),
+        optional("follower-reads", 1.0, &RunRequest::of(follower_reads)),
+        optional("network", 1.0, &faults(NETWORK_FAULTS)),
+        optional("storage", 1.0, &faults([Kill, Power, Disk, Damage, Partition])),
+        optional("membership", 1.0, &faults([Members, Transfer, Kill, Partition])),
+        optional("swarm", 1.0, &swarm()),
+        optional("stalls", 2.0, &with_stalls()),
+    ];
     // A node refuses a repeated flag.
-    if node_args.iter().all(|arg| flag_name(arg) != "--reads") {
-        profiles.push(optional("lease-reads", 1.0, "--node-arg=--reads=lease"));
+    if node_args.iter().all(|arg| arg.split('=').next() != Some("--reads")) {
+        let leases = Options { node_args: vec!["--reads=lease".to_owned()], ..Options::default() };
+        profiles.push(optional("lease-reads", 1.0, &RunRequest::of(leases)));
     }
     profiles.extend(registry::general().skip(1).map(|builtin| workload(builtin.name, 0.5)));
-    profiles.extend(crash_tests(&["power", "disk"], 1.0));
-    profiles.push(Profile { scenarios: vec!["all".to_owned()], ..optional("scenarios", 2.0, "") });
-    let canary = words("--read-level=stale --faults=partition --nodes=3 --stop-at-violation");
-    Config { canary: Some(canary), profiles, ..Config::default() }
+    profiles.extend(crash_tests([Power, Disk].into_iter().collect(), 1.0));
+    profiles.push(Profile {
+        scenarios: vec!["all".to_owned()],
+        ..optional("scenarios", 2.0, &RunRequest::default())
+    });
+    let mut canary = RunRequest { stop_at_violation: true, ..faults([Partition]).over(nodes(3)) };
+    canary.options.read_level = Some(ReadLevel::Stale);
+    Config { canary: Some(canary.flags()), profiles, ..Config::default() }
 }
 
 /// The defaults for another system, from what its system file declares.
 pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
+    let kinds: KindSet = system.faults.iter().filter_map(|name| FaultKind::find(name)).collect();
     let mut profiles = vec![required(DEFAULT, 4.0, Vec::new())];
     // Many workloads are emulated on the same few calls, so together they get no more than the default one.
     let others = system.workloads.iter().skip(1);
@@ -67,47 +72,51 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
     if system.roles.is_empty()
         && (system.min_nodes.unwrap_or(1)..=system.drawn_nodes_max.unwrap_or(u32::MAX)).contains(&5)
     {
-        profiles.push(optional("five-nodes", 1.0, "--nodes=5"));
+        profiles.push(optional("five-nodes", 1.0, &nodes(5)));
     }
-    for (name, kinds) in FAULT_MIXES {
-        let kinds =
-            Vec::from_iter(system.faults.iter().map(String::as_str).filter(|kind| kinds.contains(kind)));
-        let has_links = system.drawn_nodes_max != Some(1) || !system.roles.is_empty();
-        if !kinds.is_empty() && (has_links || name != NETWORK) {
-            profiles.push(optional(name, 1.0, &format!("--faults={}", kinds.join(","))));
+    let has_links = system.drawn_nodes_max != Some(1) || !system.roles.is_empty();
+    for (name, mix, is_possible) in
+        [("network", NETWORK_FAULTS, has_links), ("storage", [Kill, Power, Disk], true)]
+    {
+        let mix = kinds.filter(|kind| mix.contains(&kind));
+        if is_possible && !mix.is_empty() {
+            profiles.push(optional(name, 1.0, &faults(mix.iter())));
         }
     }
     // These runs restart no client of a server, so one that an outage has left stuck is still stuck at the end.
-    let has_outages =
-        system.faults.iter().any(|kind| ["kill", "pause", "partition"].contains(&kind.as_str()));
+    let has_outages = [Kill, Pause, Partition].into_iter().any(|kind| kinds.contains(kind));
     let has_leader = fails_over && system.drawn_nodes_max.is_none_or(|nodes| nodes >= 3);
+    let mut outages = episodes(&["long-outage"]);
     if has_outages && (!has_leader || !system.roles.is_empty()) {
-        profiles.push(optional("outages", 2.0, OUTAGES));
+        profiles.push(optional("outages", 2.0, &outages));
     }
     // The heartbeats of a replicated system may be too short for this speed.
     if has_outages && !has_leader {
-        profiles.push(optional(FAST_OUTAGES, 2.0, &format!("{OUTAGES} --speed=10")));
+        outages.options.speed = Speed::new(10);
+        profiles.push(optional(FAST_OUTAGES, 2.0, &outages));
     }
-    profiles.push(optional("swarm", 1.0, "--faults=swarm"));
-    if system.faults.iter().any(|kind| kind == "pause") {
-        profiles.push(optional("stalls", 2.0, STALLS));
+    profiles.push(optional("swarm", 1.0, &swarm()));
+    if kinds.contains(Pause) {
+        profiles.push(optional("stalls", 2.0, &with_stalls()));
     }
     // In other runs, a node installs a snapshot for a few moments, and few faults or stalls fall into those.
-    let has = |wanted: &str| system.faults.iter().any(|kind| kind == wanted);
-    if system.installs_snapshots && has_leader && has("kill") {
-        let stalls = if has("pause") { STALLS } else { "" };
-        profiles.push(optional("snapshots", 4.0, &format!("{SNAPSHOTS} {stalls}")));
+    if system.installs_snapshots && has_leader && kinds.contains(Kill) {
+        let stalls = if kinds.contains(Pause) { with_stalls() } else { RunRequest::default() };
+        profiles.push(optional("snapshots", 4.0, &stalls.over(episodes(&SNAPSHOT_EPISODES))));
     }
-    let kinds = Vec::from_iter(system.faults.iter().map(String::as_str));
     if system.min_nodes.unwrap_or(1) < 2 && !system.captures_values {
         // Without a replica to repair it, everything depends on the one disk.
-        profiles.extend(crash_tests(&kinds, if system.drawn_nodes_max == Some(1) { 4.0 } else { 2.0 }));
-    } else if has("power") {
+        profiles.extend(crash_tests(kinds, if system.drawn_nodes_max == Some(1) { 4.0 } else { 2.0 }));
+    } else if kinds.contains(Power) {
         // A run restarts all nodes on each of its crash states.
-        profiles.push(optional("crash-states", 1.0, CRASH_STATES));
+        let mut crash_states = faults([Kill, Power]);
+        crash_states.options.audit_time = Some(Duration::from_secs(15));
+        profiles.push(optional("crash-states", 1.0, &crash_states));
     }
     // Faults keep the rate low, and at a low rate few operations overlap.
-    profiles.push(optional("contention", 2.0, "--faults=none --rate=5000"));
+    let mut contention = faults([]);
+    contention.options.rate = Some(5_000);
+    profiles.push(optional("contention", 2.0, &contention));
     Config { canary: Some(system.canary.clone()), profiles, ..Config::default() }
 }
 
@@ -121,16 +130,16 @@ pub(crate) fn draw_conditions(
     let mut replaced = Vec::new();
     let mut replaced_weight = 0.0;
     for profile in profiles.iter_mut() {
-        // A machine or a program may not allow stalls, so a draw has none.
-        let is_drawn = |arg: &String| DRAWN_FLAGS.contains(&flag_name(arg)) && arg != STALLS;
+        let Some(mut request) = profile.run_request() else { continue };
         // Walks make nodes install snapshots, also in the runs with stalls.
         let is_replaced =
-            profile.args.iter().all(is_drawn) || profile.args.iter().any(|arg| arg == SNAPSHOTS);
-        if profile.is_crash_test || !profile.scenarios.is_empty() || !is_replaced {
+            fixes_only_drawn_conditions(&request) || request.options.nemesis == SNAPSHOT_EPISODES;
+        if !profile.scenarios.is_empty() || !is_replaced {
             continue;
         }
         if profile.name == DEFAULT {
-            profile.args.push(VARY_ALL.to_owned());
+            request.options.vary = vec![Variation::All];
+            profile.args = request.flags();
         } else if !named.contains(&profile.name) {
             replaced.push(profile.name.clone());
             replaced_weight += profile.weight;
@@ -146,13 +155,23 @@ pub(crate) fn draw_conditions(
 
 /// The defaults for a Maelstrom node, which use no fault that Maelstrom does not have.
 pub(crate) fn for_maelstrom() -> Config {
+    let load = |nodes, clients, rate, parameters: &[&str]| {
+        let set = parameters.iter().map(|assignment| (*assignment).to_owned()).collect();
+        RunRequest::of(Options {
+            nodes: Some(nodes),
+            clients: Some(clients),
+            rate: Some(rate),
+            set,
+            ..Options::default()
+        })
+    };
     let profiles = [
-        (DEFAULT, 4.0, "--nodes=3 --clients=6 --rate=100 --set=nemesis-interval=3"),
-        ("five-nodes", 2.0, "--nodes=5 --clients=10 --rate=100 --set=nemesis-interval=3"),
-        ("latency", 2.0, "--nodes=3 --clients=12 --rate=100 --set=latency=20 --set=latency-dist=exponential"),
-        ("no-faults", 1.0, "--nodes=3 --clients=12 --rate=300 --faults=none"),
+        (DEFAULT, 4.0, load(3, 6, 100, &["nemesis-interval=3"])),
+        ("five-nodes", 2.0, load(5, 10, 100, &["nemesis-interval=3"])),
+        ("latency", 2.0, load(3, 12, 100, &["latency=20", "latency-dist=exponential"])),
+        ("no-faults", 1.0, faults([]).over(load(3, 12, 300, &[]))),
     ];
-    let profiles = profiles.map(|(name, weight, args)| required(name, weight, words(args))).into();
+    let profiles = profiles.map(|(name, weight, request)| required(name, weight, request.flags())).into();
     Config { canary: Some(Vec::new()), profiles, ..Config::default() }
 }
 
@@ -167,28 +186,24 @@ pub(crate) fn for_test() -> Config {
 
 /// Rolling upgrades from an older version, and for the built-in store also with shard migration.
 pub(crate) fn upgrades(old: &str, is_store: bool) -> Vec<Profile> {
-    let from = format!("--upgrade-from={old}");
-    let migration =
-        is_store.then(|| required("upgrade-migration", 1.0, vec![from.clone(), "--groups=2".to_owned()]));
-    [required("upgrade", 2.0, vec![from])].into_iter().chain(migration).collect()
+    let mut request = RunRequest::of(Options { upgrade_from: Some(old.into()), ..Options::default() });
+    let mut profiles = vec![required("upgrade", 2.0, request.flags())];
+    if is_store {
+        request.options.groups = Some(2);
+        profiles.push(required("upgrade-migration", 1.0, request.flags()));
+    }
+    profiles
 }
 
-/// The crash tests of one node, for a system that takes these kinds of faults.
-fn crash_tests(kinds: &[&str], weight: f64) -> Vec<Profile> {
-    let tests = [
-        ("crash-power", weight, "--faults=power", kinds.contains(&"power")),
-        // A failed sync is followed by a power loss.
-        (
-            "crash-disk-errors",
-            weight / 2.0,
-            "--faults=full,sync-error",
-            kinds.contains(&"power") && kinds.contains(&"disk"),
-        ),
-    ];
-    let allowed = tests.into_iter().filter(|(.., is_allowed)| *is_allowed);
-    allowed
-        .map(|(name, weight, args, _)| Profile { is_crash_test: true, ..optional(name, weight, args) })
-        .collect()
+/// The request for all usual faults, and stalls.
+pub(super) fn with_stalls() -> RunRequest {
+    let named = [FaultKind::Stalls].into_iter().collect();
+    RunRequest { faults: Some(FaultSelection { named, ..FaultSelection::ALL }), ..RunRequest::default() }
+}
+
+/// Whether a request would have the usual faults without its stalls.
+pub(super) fn has_only_added_stalls(request: &RunRequest) -> bool {
+    request.faults == with_stalls().faults
 }
 
 pub(super) fn required(name: &str, weight: f64, args: Vec<String>) -> Profile {
@@ -196,14 +211,58 @@ pub(super) fn required(name: &str, weight: f64, args: Vec<String>) -> Profile {
     Profile { name, is_crash_test: false, weight, args, scenarios, time: None, optional: false }
 }
 
-fn optional(name: &str, weight: f64, args: &str) -> Profile {
-    Profile { optional: true, ..required(name, weight, words(args)) }
+/// Whether the default profile draws everything that a request sets. A machine or a program may not allow stalls, so a draw
+/// has none.
+fn fixes_only_drawn_conditions(request: &RunRequest) -> bool {
+    let Options { nodes, groups, replicas, workload, read_level, node_args, .. } = request.options.clone();
+    let drawn = Options { nodes, groups, replicas, workload, read_level, node_args, ..Options::default() };
+    *request == RunRequest { faults: request.faults, ..RunRequest::of(drawn) }
+        && !has_only_added_stalls(request)
+}
+
+/// The crash tests of one node, for a system that takes these kinds of faults.
+fn crash_tests(kinds: KindSet, weight: f64) -> Vec<Profile> {
+    let profile = |name, weight, faults| {
+        let request = CrashRequest { faults, ..CrashRequest::default() };
+        Profile { is_crash_test: true, optional: true, ..required(name, weight, request.flags()) }
+    };
+    let mut profiles = Vec::new();
+    if kinds.contains(Power) {
+        profiles.push(profile("crash-power", weight, vec![Fault::Power]));
+    }
+    // A failed sync is followed by a power loss.
+    if kinds.contains(Power) && kinds.contains(Disk) {
+        profiles.push(profile("crash-disk-errors", weight / 2.0, vec![Fault::Full, Fault::SyncError]));
+    }
+    profiles
+}
+
+fn optional(name: &str, weight: f64, request: &RunRequest) -> Profile {
+    Profile { optional: true, ..required(name, weight, request.flags()) }
 }
 
 fn workload(name: &str, weight: f64) -> Profile {
-    optional(name, weight, &format!("--workload={name}"))
+    optional(name, weight, &RunRequest::of(Options { workload: Some(name.into()), ..Options::default() }))
 }
 
-fn words(args: &str) -> Vec<String> {
-    args.split_whitespace().map(str::to_owned).collect()
+fn nodes(count: u32) -> RunRequest {
+    RunRequest::of(Options { nodes: Some(count), ..Options::default() })
+}
+
+fn episodes(names: &[&str]) -> RunRequest {
+    RunRequest::of(Options {
+        nemesis: names.iter().map(|name| (*name).to_owned()).collect(),
+        ..Options::default()
+    })
+}
+
+fn faults(kinds: impl IntoIterator<Item = FaultKind>) -> RunRequest {
+    RunRequest { faults: Some(FaultSelection::of(kinds)), ..RunRequest::default() }
+}
+
+fn swarm() -> RunRequest {
+    RunRequest {
+        faults: Some(FaultSelection { start: Start::Swarm, ..FaultSelection::ALL }),
+        ..RunRequest::default()
+    }
 }

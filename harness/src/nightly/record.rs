@@ -1,10 +1,8 @@
 //! The stored result of one night on one machine. Its size does not depend on the number of runs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use ordeal_base::text::head;
-use ordeal_history::display::shell_word;
 use ordeal_output::checks::Check;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
@@ -13,9 +11,12 @@ use ordeal_results::artifacts::{FaultTable, RealTimeReplay};
 use serde::{Deserialize, Serialize};
 
 use super::build::Build;
-use super::config::{Settings, crash_test_args};
+use super::config::Settings;
 use super::contrast::NightKinds;
+use super::recipe::Recipe;
+use super::task::Unfinished;
 use super::usage::Usage;
+use crate::shrink::Rate;
 
 pub(super) const VERSION: u32 = 2;
 /// Failing runs that are kept for each group.
@@ -80,6 +81,8 @@ pub(crate) struct Record {
     pub(super) ambiguous_known: BTreeMap<String, BTreeSet<String>>,
     #[serde(default)]
     pub(super) log_kinds: NightKinds,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unfinished: Option<Unfinished>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -122,7 +125,10 @@ pub(super) struct Counts {
     pub(super) passed: u64,
     pub(super) failed: u64,
     pub(super) inconclusive: u64,
-    /// Completed operations and verified faults, in runs that passed or failed.
+    /// The runs that were cut short or set aside after they had checked something. They are not among `runs`.
+    #[serde(default)]
+    pub(super) partial: u64,
+    /// Completed operations and verified faults, in those and in the runs that passed or failed.
     pub(super) operations: u64,
     pub(super) faults: u64,
     /// The states that crash tests have checked.
@@ -206,34 +212,12 @@ pub(super) struct Example {
     pub(super) recipe: Recipe,
 }
 
-/// How to repeat a run: its arguments apart from [`Settings::target`], and the text of its schedule.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Recipe {
-    pub(super) args: Vec<String>,
-    pub(super) schedule: Option<String>,
-    /// The profile that has drawn it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) profile: Option<String>,
-    /// The name of its profile, if it is a crash test.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) crash_test: Option<String>,
-    /// Whether it has a speed that a night chose, and not the user.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_speed_chosen: bool,
-}
-
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Triage {
     pub(super) recipe: Recipe,
     /// The number of faults before shrinking, if the recipe is shrunk.
     pub(super) shrunk_from: Option<usize>,
     pub(super) rate: Rate,
-}
-
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(super) struct Rate {
-    pub(super) failed: u64,
-    pub(super) runs: u64,
 }
 
 impl Record {
@@ -326,42 +310,10 @@ impl Group {
     }
 }
 
-impl Recipe {
-    pub(super) fn of_run(args: Vec<String>) -> Recipe {
-        Recipe { args, ..Recipe::default() }
-    }
-
-    /// Returns the subcommand, and all its arguments but the schedule.
-    pub(super) fn command(&self, target: &[String]) -> (&'static str, Vec<String>) {
-        match self.crash_test {
-            Some(_) => ("crash-test", crash_test_args(target, &self.args)),
-            None => ("run", [target, &self.args].concat()),
-        }
-    }
-
-    /// Returns the command for a shell. `schedule` is the path of its schedule, if it has one.
-    pub(super) fn command_line(&self, settings: &Settings, schedule: Option<&Path>) -> String {
-        let mut words = Vec::new();
-        if let Some(name) = &settings.mutant {
-            words.push(format!("ORDEAL_MUTANT={}", shell_word(name)));
-        }
-        let (subcommand, mut args) = self.command(&settings.target);
-        args.extend(schedule.map(|path| format!("--schedule={}", path.display())));
-        words.push(format!("ordeal {subcommand}"));
-        words.extend(args.iter().map(|arg| shell_word(arg)));
-        words.join(" ")
-    }
-
-    /// Returns the lines of its schedule that set a parameter of the system.
-    pub(super) fn parameters(&self) -> Vec<&str> {
-        let lines = self.schedule.iter().flat_map(|text| text.lines());
-        lines.filter(|line| line.starts_with("set set ") || line.starts_with("set node-arg ")).collect()
-    }
-}
-
 impl Counts {
+    /// Partial runs add to whole ones, but cannot replace them.
     pub(super) fn has_tested(self) -> bool {
-        self.operations + self.crash_states > 0
+        self.operations + self.crash_states > 0 && (self.partial == 0 || self.passed + self.failed > 0)
     }
 }
 
@@ -372,6 +324,7 @@ impl std::iter::Sum for Counts {
             passed: a.passed + b.passed,
             failed: a.failed + b.failed,
             inconclusive: a.inconclusive + b.inconclusive,
+            partial: a.partial + b.partial,
             operations: a.operations + b.operations,
             faults: a.faults + b.faults,
             crash_states: a.crash_states + b.crash_states,
@@ -418,26 +371,6 @@ impl Triage {
     }
 }
 
-impl Rate {
-    pub(super) fn add(&mut self, other: Rate) {
-        self.runs += other.runs;
-        self.failed += other.failed;
-    }
-
-    pub(super) fn note(&mut self, failed: bool) {
-        self.runs += 1;
-        self.failed += u64::from(failed);
-    }
-}
-
-/// A short name for a signature (FNV-1a). Configuration files refer to it, so it must never change.
-pub(super) fn group_id(signature: &str) -> String {
-    let hash = signature
-        .bytes()
-        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    format!("{hash:08x}")
-}
-
 /// Whether an exit code says nothing about the system under test.
 pub(crate) fn is_inconclusive(code: u8) -> bool {
     [Cause::SetUp, Cause::Undecided, Cause::OwnBug].map(Cause::code).contains(&code)
@@ -472,10 +405,5 @@ mod tests {
         assert_eq!(record.groups.values().map(|group| group.runs).sum::<u64>(), 10_000);
         let kept = record.groups["499"].examples.iter().map(|example| example.time_ms);
         assert_eq!(Vec::from_iter(kept), [499, 999, 1_499]);
-    }
-
-    #[test]
-    fn group_ids_are_fnv_1a() {
-        assert_eq!(group_id("foobar"), "bf9cf968");
     }
 }

@@ -29,6 +29,7 @@ use serde::Deserialize;
 
 use super::config::is_plain_name;
 use super::record::{Record, VERSION};
+use super::task::StartedTask;
 use super::{migration, nights, retention};
 
 pub(crate) const DEFAULT_STORE: &str = "ordeal-nightly";
@@ -233,5 +234,7 @@ fn read_record(path: &Path) -> anyhow::Result<(Record, serde_json::Value)> {
         ensure!(has_valid_ids && !group.examples.is_empty(), "a failure group has invalid examples");
     }
     ensure!(record.canary.runs.iter().all(|run| is_plain_name(&run.id)), "the canary has invalid runs");
+    let mut running = record.unfinished.iter().flat_map(|unfinished| &unfinished.running);
+    ensure!(running.all(StartedTask::has_plain_names), "a running task has an invalid id");
     Ok((record, value))
 }

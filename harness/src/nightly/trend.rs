@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_results::artifacts::RealTimeReplay;
 
-use super::record::{self, EXAMPLES_MAX, Example, Group, Record, Triage};
+use super::record::{EXAMPLES_MAX, Example, Group, Record, Triage};
 use crate::shrink::Rate;
 
 /// Replays go on until the chance that they all passed by luck is at most this.
@@ -45,9 +45,9 @@ pub(super) struct Trend<'a> {
     /// Whether the night that was tested before that one had it.
     pub(super) was_present: bool,
     /// The replays on the nights that had it. The run that found it would bias the rate.
-    replays: record::Rate,
+    replays: Rate,
     /// The replays since the last night that had it.
-    passes: u64,
+    passes: u32,
 }
 
 /// The newest sequence of nights that had a failure, and the nights around it.
@@ -117,11 +117,11 @@ impl<'a> Trend<'a> {
 
     /// How often its replays failed on the nights that had it.
     pub(super) fn rate(&self) -> Rate {
-        Rate { failed: narrow(self.replays.failed.min(self.replays.runs)), plays: narrow(self.replays.runs) }
+        Rate { failed: self.replays.failed.min(self.replays.runs), ..self.replays }
     }
 
     pub(super) fn passes(&self) -> u32 {
-        narrow(self.passes)
+        self.passes
     }
 
     /// The chance that those would all pass although nothing has changed.
@@ -153,7 +153,7 @@ impl<'a> Trend<'a> {
             last_seen: 0,
             last_tested: 0,
             was_present: false,
-            replays: record::Rate::default(),
+            replays: Rate::default(),
             passes: 0,
         }
     }
@@ -192,7 +192,7 @@ impl<'a> Trend<'a> {
     fn add_night(&mut self, signature: &str, nights: &[&'a [Record]]) {
         let index = nights.len() - 1;
         let night = nights[index];
-        let mut replays = record::Rate::default();
+        let mut replays = Rate::default();
         for rate in night.iter().filter_map(|record| record.replays.get(signature)) {
             replays.add(*rate);
         }
@@ -212,7 +212,7 @@ impl<'a> Trend<'a> {
             self.passes = 0;
         } else {
             self.streak.first_without.get_or_insert(night);
-            self.passes += replays.runs;
+            self.passes = self.passes.saturating_add(replays.runs);
         }
         self.last_tested = index;
     }
@@ -230,14 +230,11 @@ pub(super) fn has_tested(night: &[Record]) -> bool {
     night.iter().any(|record| record.counts().has_tested())
 }
 
-fn narrow(count: u64) -> u32 {
-    count.try_into().unwrap_or(u32::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nightly::record::{Recipe, STORED};
+    use crate::nightly::recipe::Recipe;
+    use crate::nightly::record::STORED;
 
     /// A letter for each night: it had the failure (`F`), it passed two replays (`p`), it tested nothing (`-`), or it
     /// ran only the failure's profile (`s`) or only other things (`o`).
@@ -261,7 +258,7 @@ mod tests {
                     Example { id: at.to_string(), recipe, ..Example::default() },
                 );
             }
-            let replays = record::Rate { failed: u64::from(letter == 'F'), runs: 2 };
+            let replays = Rate { failed: u32::from(letter == 'F'), runs: 2 };
             if matches!(letter, 'F' | 'p') {
                 record.replays.insert("x".to_owned(), replays);
             }
@@ -297,7 +294,7 @@ mod tests {
     fn only_the_nights_with_the_failure_give_its_rate() {
         let records = records("pFFp");
         let trend = &Chronicle::of(&records).trends["x"];
-        assert_eq!(trend.rate(), Rate { failed: 2, plays: 4 });
+        assert_eq!(trend.rate(), Rate { failed: 2, runs: 4 });
         assert!((trend.luck() - 3.0 / 6.0 * 4.0 / 7.0).abs() < 1e-12);
     }
 

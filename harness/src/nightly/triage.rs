@@ -1,23 +1,21 @@
-//! Turns failing runs into recipes that work on later builds, and decides which to replay and to shrink.
+//! Decides which failures to replay and to shrink, and how much time that gets.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use ordeal_base::units::millis;
-use ordeal_lab::clocks::Speed;
-use ordeal_output::secrets;
-use ordeal_plan::Schedule;
-
-use super::config::{PARAMETER_FLAGS, Settings, flag_name};
-use super::record::{Group, Recipe, Record, Triage, is_bug, is_inconclusive};
+use super::config::{Profile, Settings};
+use super::recipe::{Recipe, Request};
+use super::record::{Group, Record, Triage, is_bug, is_inconclusive};
+use super::task::{Purpose, Task};
 use super::trend::{Chronicle, LUCK_MAX};
+use crate::run::crash_request::CrashRequest;
 
 /// The fewest and the most replays of a stored failure per night, unless it fails sooner.
 const STORED_REPLAYS: (u32, u32) = (3, 300);
 /// Replays that measure a reproduction rate.
-pub(super) const RATE_REPLAYS: u64 = 10;
+pub(super) const RATE_REPLAYS: u32 = 10;
 /// A shrunk schedule that passes this often and never fails is discarded.
-const SHRUNK_PASSES_MAX: u64 = 5;
+const SHRUNK_PASSES_MAX: u32 = 5;
 /// A shorter night searches first, and leaves triage to its end.
 const LONG_NIGHT_MS: u64 = 3_600_000;
 /// The default shares of the budget. A short night can seldom finish a shrink, however much of its time that gets.
@@ -25,83 +23,11 @@ const LONG_NIGHT_PERCENT: u64 = 20;
 const SHORT_NIGHT_PERCENT: u64 = 10;
 const GROUP_MS_MAX: u64 = 20 * 60_000;
 
-/// A failure of an earlier night.
-pub(super) struct Stored {
-    pub(super) signature: String,
-    pub(super) code: u8,
-    pub(super) recipe: Recipe,
-    pub(super) time_ms: u64,
-}
-
-impl Recipe {
-    /// Returns a recipe that runs `schedule` in place of this one's faults. The lines that came from `target`
-    /// are removed, so that a later night tests its own build.
-    pub(super) fn with_schedule(&self, schedule: &str, target: &[String]) -> Recipe {
-        let mut lines: Vec<&str> = schedule.lines().filter(|line| !line.starts_with('#')).collect();
-        for arg in target {
-            let is_same = |flag: String| {
-                if PARAMETER_FLAGS.contains(&flag_name(arg)) {
-                    secrets::restore(&flag) == secrets::restore(arg)
-                } else {
-                    flag_name(&flag) == flag_name(arg)
-                }
-            };
-            if let Some(at) = lines.iter().position(|line| as_flag(line).is_some_and(is_same)) {
-                lines.remove(at);
-            }
-        }
-        let args =
-            ordeal_run::request::RunRequest::parse(&self.args).unwrap_or_default().unscheduled().flags();
-        Recipe {
-            args,
-            schedule: Some(lines.join("\n") + "\n"),
-            profile: self.profile.clone(),
-            crash_test: None,
-            is_speed_chosen: self.is_speed_chosen,
-        }
-    }
-
-    /// The number of faults or episodes in the schedule.
-    pub(super) fn faults(&self) -> Option<usize> {
-        Some(ordeal_plan::fault_count(&self.schedule()?.entries))
-    }
-
-    /// The time that the schedule sets, or zero.
-    pub(super) fn time_ms(&self) -> u64 {
-        self.schedule().and_then(|schedule| schedule.options.time).map_or(0, millis)
-    }
-
-    /// The speed that the schedule sets, or 1.
-    pub(super) fn scheduled_speed(&self) -> u32 {
-        self.schedule().and_then(|schedule| schedule.options.speed).map_or(1, Speed::factor)
-    }
-
-    fn schedule(&self) -> Option<Schedule> {
-        self.schedule.as_ref()?.parse().ok()
-    }
-
-    /// Points an upgrade at tonight's older binary. Returns `None` if it needs one and tonight has none. A crash
-    /// test gets tonight's arguments of its profile, since a fix may have changed its commands.
-    fn retarget(&self, original: &Settings, tonight: &Settings) -> Option<Recipe> {
-        let mut recipe = self.clone();
-        let mut profiles = tonight.config.profiles.iter().filter(|it| it.is_crash_test);
-        if let Some(profile) = profiles.find(|it| Some(&it.name) == self.crash_test.as_ref()) {
-            recipe.args.retain(|arg| ["--seed", "--time"].contains(&flag_name(arg)));
-            recipe.args.splice(..0, profile.args.clone());
-        }
-        let mut flags = self.schedule.iter().flat_map(|text| text.lines()).filter_map(as_flag);
-        if original.upgrade_from.is_some() && flags.any(|flag| flag_name(&flag) == "--upgrade-from") {
-            recipe.args.push(format!("--upgrade-from={}", tonight.upgrade_from.as_ref()?));
-        }
-        Some(recipe)
-    }
-}
-
 impl Group {
     /// Records the result of shrinking `original`.
     pub(super) fn set_shrunk(&mut self, original: Recipe, shrunk: Option<Recipe>) {
         let shrunk = shrunk.filter(|shrunk| *shrunk != original);
-        let shrunk_from = original.faults().filter(|_| shrunk.is_some());
+        let shrunk_from = if shrunk.is_some() { original.faults() } else { None };
         self.triage = Some(Triage { recipe: shrunk.unwrap_or(original), shrunk_from, ..Triage::default() });
     }
 
@@ -116,8 +42,9 @@ impl Group {
 }
 
 /// Lists the replays of earlier failures in rounds, most recent failure first. Each gets enough that passing them
-/// all would hardly be luck. Shrunk and full schedules alternate.
-pub(super) fn stored(past: &[Record], tonight: &Record) -> VecDeque<Stored> {
+/// all would hardly be luck. Shrunk and full schedules alternate. A recipe that this version cannot read is noted
+/// in `tonight`.
+pub(super) fn stored(past: &[Record], tonight: &mut Record) -> VecDeque<Task> {
     let mut trends = Vec::from_iter(Chronicle::of(past).trends);
     trends.retain(|(_, trend)| {
         // The shard that found a failure has it, even if the machines do not share their history.
@@ -128,19 +55,27 @@ pub(super) fn stored(past: &[Record], tonight: &Record) -> VecDeque<Stored> {
     let mut replays = Vec::new();
     for (signature, trend) in trends {
         let needed = trend.rate().passes_for(LUCK_MAX, STORED_REPLAYS.1);
-        let rounds = u64::from(needed.saturating_sub(trend.passes()).max(STORED_REPLAYS.0));
+        let rounds = needed.saturating_sub(trend.passes()).max(STORED_REPLAYS.0);
         let example = &trend.group.examples[0];
-        for round in tonight.replays.get(signature).map_or(0, |done| done.runs)..rounds {
-            let (record, recipe) = match trend.triage {
-                Some((record, triage)) if round % 2 == 0 => (record, &triage.recipe),
-                _ => (trend.newest, &example.recipe),
-            };
-            if let Some(recipe) = recipe.retarget(&record.settings, &tonight.settings) {
-                let signature = signature.to_owned();
-                replays.push((
-                    round,
-                    Stored { signature, code: trend.group.code, recipe, time_ms: example.time_ms },
-                ));
+        let full = (trend.newest, &example.recipe);
+        let shrunk = trend.triage.map_or(full, |(record, triage)| (record, &triage.recipe));
+        let tasks = [shrunk, full].map(|(record, recipe)| match recipe.parse() {
+            Ok(recipe) => Some(Task {
+                purpose: Purpose::Stored { signature: signature.to_owned(), code: trend.group.code },
+                time_ms: example.time_ms.max(recipe.time_ms()),
+                recipe: retarget(recipe, &record.settings, &tonight.settings)?,
+            }),
+            Err(error) => {
+                tonight.not_replayed.insert(signature.to_owned(), error.to_string());
+                None
+            }
+        });
+        let done = tonight.replays.get(signature).map_or(0, |done| done.runs);
+        for (round, task) in (0..rounds).zip(tasks.iter().cycle()) {
+            if round >= done
+                && let Some(task) = task
+            {
+                replays.push((round, task.clone()));
             }
         }
     }
@@ -185,27 +120,31 @@ fn percent(settings: &Settings) -> u64 {
     settings.config.triage_percent.unwrap_or(default)
 }
 
-/// Converts `set NAME VALUE` to `--NAME=VALUE`.
-fn as_flag(line: &str) -> Option<String> {
-    let (name, value) = line.strip_prefix("set ")?.split_once(' ')?;
-    Some(format!("--{name}={}", serde_json::from_str(value).unwrap_or_else(|_| value.to_owned())))
+/// Points an upgrade at tonight's older binary. Returns `None` if it needs one and tonight has none. A crash
+/// test gets tonight's request of its profile, since a fix may have changed its commands.
+fn retarget(mut recipe: Recipe<Request>, original: &Settings, tonight: &Settings) -> Option<Recipe<Request>> {
+    let is_upgrade = original.upgrade_from.is_some()
+        && recipe.parsed_schedule().is_some_and(|schedule| schedule.options.upgrade_from.is_some());
+    match &mut recipe.request {
+        Request::Run(request) if is_upgrade => {
+            request.options.upgrade_from = Some(tonight.upgrade_from.as_ref()?.into());
+        }
+        Request::Run(_) => {}
+        Request::CrashTest(request) => {
+            let profile =
+                tonight.config.profiles.iter().find(|it| Some(&it.name) == recipe.crash_test.as_ref());
+            if let Some(Ok(Request::CrashTest(current))) = profile.map(Profile::request) {
+                **request = CrashRequest { seed: request.seed, time: request.time, ..*current };
+            }
+        }
+    }
+    Some(recipe)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::nightly::record::Example;
-
-    #[test]
-    fn a_recipe_forgets_the_build_and_keeps_the_requirements() {
-        let args = ["--nodes=3", "--require", "recover<5s", "--net=proxy"].map(String::from).to_vec();
-        let schedule =
-            "# x\nset node-bin /old\nset node-arg --a=1\nset node-arg \"--b=x y\"\n1 kill n1 for 1\n";
-        let target = ["--node-bin=/link", "--node-arg=--b=x y"].map(String::from);
-        let recipe = Recipe::of_run(args).with_schedule(schedule, &target);
-        assert_eq!(recipe.args, ["--require=recover<5s", "--net=proxy"]);
-        assert_eq!(recipe.schedule.unwrap(), "set node-arg --a=1\n1 kill n1 for 1\n");
-    }
 
     #[test]
     fn a_short_night_leaves_triage_to_its_last_tenth() {
@@ -215,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_shrunk_schedule_that_never_fails_is_discarded() {
-        let [full, short] = ["1 kill n1 for 1", ""].map(|text| Recipe::default().with_schedule(text, &[]));
+        let [full, short] = ["1 kill n1 for 1", ""]
+            .map(|text| Recipe { schedule: Some(text.to_owned()), ..Recipe::default() });
         let example = Example { recipe: full.clone(), ..Example::default() };
         let mut group = Group { examples: vec![example], ..Group::default() };
         group.set_shrunk(full.clone(), Some(short));

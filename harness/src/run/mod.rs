@@ -1,13 +1,17 @@
 //! A run, from its settings to its verdict.
 //!
-//! [`replay`] runs a stored schedule again. `pool` runs several at
-//! once, each in a `child` process.
+//! [`replay`] loads a stored run. The `reproducer` runs its schedule again, in several `child` processes at once, and
+//! `sought` decides what each replay has shown.
 
 pub(crate) mod child;
+pub(crate) mod crash_request;
 pub(crate) mod hint;
-pub(crate) mod pool;
+pub(crate) mod names;
 pub(crate) mod preflight;
+pub(crate) mod real_time;
 pub mod replay;
+pub(crate) mod reproducer;
+pub(crate) mod sought;
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Runs a stored schedule again and decides whether it failed in the same way.
+//! Loads a stored run for its replays: its schedule, its requirements and the failure to look for.
 
 use anyhow::bail;
 use ordeal_lab as lab;
@@ -9,10 +9,12 @@ use ordeal_output::exit::Cause;
 use ordeal_plan::{FaultKind, Options, Schedule, WorkloadName, has_episodes, timed_families};
 use ordeal_results::artifacts::require::Requirement;
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{Diagnosis, Event, FaultCount, RunDir, RunState, Stall};
+use ordeal_results::artifacts::{Diagnosis, Event, RunDir, RunState, Stall};
 use ordeal_results::verdict::histories::phase_ns;
 use ordeal_run::request::RunRequest;
 use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME};
+
+use super::sought::{Sought, missed};
 
 /// The directory, within a run's own, of its replays at speed 1 that failed.
 pub(crate) const REAL_TIME_DIR: &str = "speed-1";
@@ -48,16 +50,12 @@ pub(crate) fn delegate(options: &Options) -> anyhow::Result<Option<u8>> {
 /// A stored run that can be replayed.
 #[derive(Debug)]
 pub struct Replay {
-    /// Its exit code.
-    pub code: u8,
+    /// Its most severe failure, which a replay must show too.
+    pub(crate) sought: Sought,
     /// Its schedule.
     pub schedule: Schedule,
-    /// The kind of its most severe failure, if it has a violation or a crash. A replay must show it too.
-    pub(crate) kind: Option<String>,
     /// The time in which to look for the cause, in milliseconds since the clients started.
     pub(crate) window_ms: Option<(u64, u64)>,
-    /// The number of faults that the original run missed.
-    missed: usize,
     /// The speed of replays in child processes, if it is not that of the schedule.
     pub(crate) other_speed: Option<Speed>,
     require_ops: Option<usize>,
@@ -110,8 +108,9 @@ impl Replay {
         let speed = result.coverage.as_ref().and_then(|coverage| coverage.speed.as_ref());
         let is_unconfirmed = speed.is_some_and(|speed| speed.is_unconfirmed());
         let code = if is_unconfirmed { Cause::Cluster.code() } else { summary.exit };
+        let first = result.problems.first().filter(|problem| problem.cause.code() == code);
+        let signature = first.map(|problem| problem.signature.clone());
         let diagnosis = if is_unconfirmed { result.diagnosis.take() } else { result.diagnosed().diagnosis };
-        let (missed, require_ops) = (missed(&summary.faults), summary.require_ops);
         let window_ms = diagnosis.as_ref().and_then(|diagnosis| window_ms(dir, diagnosis));
         // Blind stalls would rarely hit the same functions again.
         if options.stall_at.is_empty() {
@@ -119,7 +118,17 @@ impl Replay {
         }
         let kind = diagnosis.and_then(|diagnosis| diagnosis.kinds.into_iter().next());
         let require = dir.read_requirements()?;
-        Ok(Replay { code, schedule, kind, window_ms, missed, other_speed: None, require_ops, require })
+        // Episodes choose their own faults, so their counts are not comparable.
+        let missed_faults = options.episode_faults.is_none().then(|| missed(&summary.faults));
+        let sought = Sought { code, signature, kind, missed_faults };
+        Ok(Replay {
+            sought,
+            schedule,
+            window_ms,
+            other_speed: None,
+            require_ops: summary.require_ops,
+            require,
+        })
     }
 
     /// Returns what a replay of a schedule needs besides that schedule.
@@ -141,31 +150,15 @@ impl Replay {
 
     /// Describes the failure that a replay must show.
     pub(crate) fn failure(&self) -> String {
-        let kind = self.kind.as_ref().map(|kind| format!(" ({})", ordeal_base::text::printable(kind)));
-        format!("exit code {}{}", self.code, kind.unwrap_or_default())
+        let kind = self.sought.kind.as_ref().map(|kind| format!(" ({})", ordeal_base::text::printable(kind)));
+        format!("exit code {}{}", self.sought.code, kind.unwrap_or_default())
     }
 
     /// Online checking shortens a failing replay, but leaves out the final reads, which other kinds need.
     fn stops_early(&self, schedule: &Schedule) -> bool {
-        self.kind.as_deref() == Some("stale read")
+        self.sought.kind.as_deref() == Some("stale read")
             && schedule.options.workload == Some(WorkloadName::REGISTER)
             && schedule.options.consistency_models.is_empty()
-    }
-
-    /// Returns whether a run has the same kind of failure, possibly alongside a more severe one.
-    #[must_use]
-    pub fn is_same(&self, result: &RunResult) -> bool {
-        result.clone().diagnosed().has_failure(self.code, self.kind.as_ref())
-    }
-
-    /// Returns whether a run with another result is inconclusive: its faults could not be injected, or it
-    /// missed more of them than the original.
-    #[must_use]
-    pub fn is_inconclusive(&self, result: &RunResult) -> bool {
-        // Episodes choose their own faults, so their counts are not comparable.
-        let missed_more =
-            self.schedule.options.episode_faults.is_none() && missed(&result.summary.faults) > self.missed;
-        !self.is_same(result) && (has(result, Cause::SetUp.code()) || missed_more)
     }
 }
 
@@ -191,17 +184,6 @@ pub(crate) fn window_ms(dir: &RunDir, diagnosis: &Diagnosis) -> Option<(u64, u64
     let clients_ns = phase_ns(&dir.read_events().ok()?, "clients")?;
     let since = |at_ns: u64| at_ns.saturating_sub(clients_ns) / 1_000_000;
     Some((since(diagnosis.from_ns), since(diagnosis.until_ns)))
-}
-
-/// Counts the missed faults.
-fn missed(faults: &[FaultCount]) -> usize {
-    faults.iter().map(|count| count.missed).sum()
-}
-
-/// Returns whether `code` is among the causes of a run's failure.
-#[must_use]
-pub fn has(result: &RunResult, code: u8) -> bool {
-    result.problems.iter().any(|problem| problem.cause.code() == code)
 }
 
 /// Returns when a run's failure became visible, in milliseconds since the workload began, if it has a time.

@@ -85,7 +85,7 @@ pub(crate) fn reduce(
     let mut needed = 0;
     while let Some(candidate) = candidates.get(needed) {
         let Some(rate) = measure(candidate) else { break };
-        if rate.failed > 0 && 2 * rate.failed * before.plays >= before.failed * rate.plays {
+        if rate.failed > 0 && 2 * rate.failed * before.runs >= before.failed * rate.runs {
             best = Some((candidate.schedule.clone(), rate));
             candidates = simpler(&candidate.schedule, usual);
         } else {
@@ -99,7 +99,7 @@ pub(crate) fn reduce(
 mod tests {
     use super::*;
 
-    const ALWAYS: Rate = Rate { failed: 8, plays: 8 };
+    const ALWAYS: Rate = Rate { failed: 8, runs: 8 };
 
     fn parse(text: &str) -> Schedule {
         text.parse().unwrap()
@@ -110,7 +110,7 @@ mod tests {
         let usual = UsualParameters::from([("log".into(), "900".into()), ("batch".into(), "64".into())]);
         let measure = |Candidate { schedule, .. }: &Candidate| {
             let text = schedule.to_string();
-            Some(Rate { failed: needed.iter().all(|part| text.contains(part)).into(), plays: 1 })
+            Some(Rate { failed: needed.iter().all(|part| text.contains(part)).into(), runs: 1 })
         };
         reduce(&parse(text), &usual, ALWAYS, measure).map(|(schedule, _)| schedule)
     }

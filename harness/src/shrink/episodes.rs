@@ -103,7 +103,7 @@ impl Search<'_> {
     fn first_to_fail(&mut self, candidates: &[Schedule], rounds: u32) -> Option<Schedule> {
         // A run without faults that passes once is unlikely to fail later.
         let is_due = |schedule: &Schedule, round| {
-            round >= self.rate(schedule).plays && (round == 0 || !schedule.entries.is_empty())
+            round >= self.rate(schedule).runs && (round == 0 || !schedule.entries.is_empty())
         };
         let queue = (0..rounds).flat_map(|round| candidates.iter().filter(move |it| is_due(it, round)));
         let queue = Vec::from_iter(queue.cloned());
@@ -123,7 +123,7 @@ impl Search<'_> {
             let mut ranked = candidates.to_vec();
             ranked.sort_by(|one, other| self.score(other, prior).total_cmp(&self.score(one, prior)));
             let rate = self.rate(&ranked[0]);
-            if rate.plays >= MEASURING_REPLAYS {
+            if rate.runs >= MEASURING_REPLAYS {
                 break;
             }
             // One that has not failed yet will probably not be run again.
@@ -132,8 +132,8 @@ impl Search<'_> {
                 break;
             }
             // One lucky replay must not replace a schedule that was measured.
-            let replays_min = self.rate(&self.best).plays.min(MEASURING_REPLAYS / 2);
-            ranked.retain(|it| self.rate(it).failed > 0 && self.rate(it).plays >= replays_min);
+            let replays_min = self.rate(&self.best).runs.min(MEASURING_REPLAYS / 2);
+            ranked.retain(|it| self.rate(it).failed > 0 && self.rate(it).runs >= replays_min);
             let score = |schedule: &Schedule| self.score(schedule, LOW_PRIOR);
             let better = ranked.into_iter().max_by(|one, other| score(one).total_cmp(&score(other)));
             if let Some(better) = better.filter(|it| score(it) > score(&self.best)) {
@@ -155,7 +155,7 @@ impl Search<'_> {
             .max_by(|a, b| failure_yield(a).total_cmp(&failure_yield(b)));
         // A run reports its most severe anomaly and not its first, so one that nearly always fails may need fewer.
         let half =
-            Some(self.time_ms() / round_ms / 2).filter(|half| *half > 0 && rate.failed * 4 > rate.plays * 3);
+            Some(self.time_ms() / round_ms / 2).filter(|half| *half > 0 && rate.failed * 4 > rate.runs * 3);
         let rounds = rounds.into_iter().chain(half).min();
         let mut shorter = self.best.clone();
         shorter.options.time =
@@ -163,10 +163,10 @@ impl Search<'_> {
         if rounds.is_none() || shorter == self.best {
             return false;
         }
-        while self.rate(&shorter).plays < MEASURING_REPLAYS && self.replay(&shorter).is_some() {}
+        while self.rate(&shorter).runs < MEASURING_REPLAYS && self.replay(&shorter).is_some() {}
         let rate = self.rate(&shorter);
         let is_better = rate.failed > 0
-            && rate.plays >= MEASURING_REPLAYS / 2
+            && rate.runs >= MEASURING_REPLAYS / 2
             && self.score(&shorter, LOW_PRIOR) > self.score(&self.best, LOW_PRIOR);
         if is_better {
             self.accept(shorter);
@@ -176,9 +176,9 @@ impl Search<'_> {
 
     /// Estimates the failures in a millisecond of replaying, discounted by the length of the schedule.
     fn score(&self, schedule: &Schedule, prior: f64) -> f64 {
-        let Rate { failed, plays } = self.rate(schedule);
+        let Rate { failed, runs } = self.rate(schedule);
         let time = schedule.options.time.unwrap_or_default() + Duration::from_millis(OVERHEAD_MS);
-        let probability = (f64::from(failed) + prior) / (f64::from(plays) + 1.0);
+        let probability = (f64::from(failed) + prior) / (f64::from(runs) + 1.0);
         // If the failure needs no fault, that is worth knowing at a lower rate.
         let length = schedule.entries.iter().map(length_of).sum::<f64>().max(0.1);
         probability / time.as_secs_f64() / length

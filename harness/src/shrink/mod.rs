@@ -10,6 +10,7 @@ mod failing_runs;
 mod faults;
 mod odds;
 mod other_failures;
+mod request;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ pub(crate) use self::failing_runs::FailingRuns;
 pub(crate) use self::odds::percent;
 pub use self::odds::{Odds, Rate};
 pub(crate) use self::other_failures::OtherFailures;
+pub(crate) use self::request::ShrinkRequest;
 
 /// The replays that estimate the failure rate of the original schedule.
 const FIRST_REPLAYS: u32 = 5;
@@ -70,7 +72,7 @@ pub struct Shrunk {
     /// The text of each remaining fault, and the failure rate without it.
     pub without: Vec<(String, Rate)>,
     /// The total number of replays.
-    pub plays: u32,
+    pub runs: u32,
     /// Whether the budget ran out before the search finished.
     pub cut_short: bool,
 }
@@ -116,7 +118,7 @@ pub fn shrink(schedule: &Schedule, oracle: &mut dyn Oracle) -> Option<Shrunk> {
         rate,
         faults_before: fault_count(&schedule.entries),
         without: faults::names(&search.best.entries).into_iter().zip(without).collect(),
-        plays: search.replays,
+        runs: search.replays,
         cut_short: search.is_exhausted,
         schedule: search.best,
     })
@@ -142,7 +144,7 @@ impl Search<'_> {
     fn measure_original(&mut self) -> Option<()> {
         let original = self.best.clone();
         let mut rate = self.rate(&original);
-        while rate.plays < FIRST_REPLAYS || (rate.failed == 0 && rate.plays < FIRST_REPLAYS_MAX) {
+        while rate.runs < FIRST_REPLAYS || (rate.failed == 0 && rate.runs < FIRST_REPLAYS_MAX) {
             if self.replay(&original).is_none() {
                 break;
             }
@@ -188,7 +190,7 @@ impl Search<'_> {
             for candidate in &candidates {
                 let rate = self.rate(candidate);
                 let is_redundant = self.odds.decide(rate) == Some(true);
-                if is_redundant || (rate.plays < round && self.replay(candidate).is_none()) {
+                if is_redundant || (rate.runs < round && self.replay(candidate).is_none()) {
                     break;
                 }
             }
@@ -265,14 +267,14 @@ impl fmt::Display for Shrunk {
         } else if self.cut_short {
             write!(f, "; the budget ran out before the run was fully reduced")?;
         }
-        for (fault, rate) in self.without.iter().filter(|(_, rate)| rate.plays > 0) {
-            write!(f, "\n  without `{fault}`, {} of {} replays fail", rate.failed, rate.plays)?;
+        for (fault, rate) in self.without.iter().filter(|(_, rate)| rate.runs > 0) {
+            write!(f, "\n  without `{fault}`, {} of {} replays fail", rate.failed, rate.runs)?;
         }
-        let Rate { failed, plays } = self.rate;
+        let Rate { failed, runs } = self.rate;
         write!(
             f,
-            "\nthe reduced schedule fails in {failed} of {plays} replays; {} replays in total",
-            self.plays
+            "\nthe reduced schedule fails in {failed} of {runs} replays; {} replays in total",
+            self.runs
         )
     }
 }

@@ -62,23 +62,23 @@ fn a_deterministic_failure_shrinks_to_exactly_its_faults() {
         assert_eq!(shrunk.schedule.entries.len(), oracle.needed.len(), "seed {seed}: {}", shrunk.schedule);
         assert!(oracle.triggers_bug(&shrunk.schedule), "seed {seed}: {}", shrunk.schedule);
         assert!(shrunk.schedule.options.clients <= Some(5), "seed {seed}: {}", shrunk.schedule);
-        assert!(shrunk.without.iter().all(|(_, rate)| *rate == Rate { failed: 0, plays: 20 }), "{shrunk}");
+        assert!(shrunk.without.iter().all(|(_, rate)| *rate == Rate { failed: 0, runs: 20 }), "{shrunk}");
         assert_eq!(oracle.kept.last(), Some(&shrunk.schedule), "the last one that was kept is the shortest");
     }
 }
 
 #[test]
 fn an_intermittent_failure_shrinks_to_nearly_its_faults() {
-    let (mut minimal, mut plays) = (0, 0);
+    let (mut minimal, mut runs) = (0, 0);
     for seed in 0..100 {
         let (schedule, mut oracle) = case(seed, 2, 0.6, 0.02);
         let shrunk = shrink(&schedule, &mut oracle).expect("it fails");
         let is_minimal = oracle.triggers_bug(&shrunk.schedule) && shrunk.schedule.entries.len() <= 3;
         minimal += u32::from(is_minimal);
-        plays += shrunk.plays;
+        runs += shrunk.runs;
     }
     assert!(minimal >= 95, "{minimal} of 100 are right");
-    assert!(plays / 100 <= 300, "{} replays on average", plays / 100);
+    assert!(runs / 100 <= 300, "{} replays on average", runs / 100);
 }
 
 #[test]
@@ -87,9 +87,9 @@ fn every_saved_schedule_fails_whatever_the_budget() {
         let (schedule, mut oracle) = case(7, 2, 1.0, 0.0);
         oracle.replays_left = budget;
         let shrunk = shrink(&schedule, &mut oracle).expect("it fails");
-        assert!(shrunk.plays <= budget && oracle.triggers_bug(&shrunk.schedule));
+        assert!(shrunk.runs <= budget && oracle.triggers_bug(&shrunk.schedule));
         assert!(oracle.kept.iter().all(|kept| oracle.triggers_bug(kept)), "after {budget} replays");
-        assert_eq!(shrunk.cut_short, oracle.replays_left == 0 && shrunk.plays == budget, "{shrunk}");
+        assert_eq!(shrunk.cut_short, oracle.replays_left == 0 && shrunk.runs == budget, "{shrunk}");
     }
 }
 

@@ -13,12 +13,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, bail};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use ordeal_lab::sandbox::host::Request;
 use ordeal_output::exit::{Cause, explain};
+use ordeal_plan::Options;
 use ordeal_results::artifacts::Summary;
 use ordeal_run::episodes;
+use ordeal_run::request::RunRequest;
 use ordeal_workload::registry;
 
 use self::result::Finished;
@@ -43,7 +45,11 @@ thread_local! {
 #[must_use]
 #[derive(Default)]
 pub struct Test {
+    /// The flags up to the last call of [`Test::arg`], and the settings since then. Later ones win.
     arguments: Vec<String>,
+    request: RunRequest,
+    /// Why a setting is invalid.
+    error: Option<String>,
     workload: Option<Arc<dyn Workload>>,
     nemeses: Vec<Box<dyn Nemesis>>,
     ordeal: Option<PathBuf>,
@@ -59,29 +65,30 @@ struct CommandLine {
 impl Test {
     /// Tests a preset or the system that a file describes. [`Test::default`] tests the built-in store.
     pub fn new(system: impl AsRef<Path>) -> Test {
-        Test::default().flag("system", system.as_ref().display())
+        Test::default().with(|request| request.options.system = Some(system.as_ref().display().to_string()))
     }
 
     /// Tests the services of a compose file.
     pub fn compose(file: impl AsRef<Path>) -> Test {
-        Test::default().flag("compose", file.as_ref().display())
+        Test::new(file)
     }
 
     /// Runs your own workload. [`Test::builtin_workload`] selects a built-in one.
     pub fn workload(self, workload: impl Workload + 'static) -> Test {
-        let test = self.flag("workload", workload.name());
+        let test = self.with(|request| request.options.workload = Some(workload.name().into()));
         Test { workload: Some(Arc::new(workload)), ..test }
     }
 
     /// Runs your own episode in place of the built-in ones. It may be called for several.
     pub fn nemesis(mut self, nemesis: impl Nemesis + 'static) -> Test {
-        self = self.flag("nemesis", nemesis.name());
+        self.request.options.nemesis.push(nemesis.name().to_owned());
         self.nemeses.push(Box::new(nemesis));
         self
     }
 
     /// Adds any argument of `ordeal run`.
     pub fn arg(mut self, argument: impl Into<String>) -> Test {
+        self.arguments.extend(std::mem::take(&mut self.request).flags());
         self.arguments.push(argument.into());
         self
     }
@@ -133,17 +140,25 @@ impl Test {
     }
 
     fn launch(self, call: usize, helper: Option<&Path>) -> anyhow::Result<Finished> {
+        if let Some(error) = &self.error {
+            bail!("the run did not start: {error}");
+        }
         let test = std::thread::current().name().unwrap_or("main").to_owned();
         let (executable, dir) = (std::env::current_exe()?, tempfile::tempdir()?);
         for (number, result) in (1..).zip(RESULTS.with_borrow(Vec::clone)) {
             std::fs::write(dir.path().join(format!("{number}.json")), serde_json::to_vec(&result)?)?;
         }
-        let identity = [format!("--test-bin={}", executable.display()), format!("--test={test}#{call}")];
+        let options = Options {
+            test_bin: Some(executable.clone()),
+            test: Some(format!("{test}#{call}")),
+            ..Options::default()
+        };
+        let arguments = [self.command_line(), RunRequest::of(options).flags()].concat();
         let request = Request {
             helper: self.ordeal.or(helper.map(Path::to_owned)).unwrap_or_else(|| find_ordeal(&executable)),
             test,
             call,
-            arguments: [&["run".to_owned(), "--json".to_owned()], &identity[..], &self.arguments].concat(),
+            arguments,
             is_complete: true,
             dir: dir.path().to_owned(),
         };
@@ -164,11 +179,14 @@ impl Test {
 
     /// Acts as `ordeal`, and returns the exit code.
     fn serve(self, request: Request) -> u8 {
-        let mut arguments = request.arguments.clone();
-        let has_schedule = arguments.iter().any(|it| it == "--schedule" || it.starts_with("--schedule="));
-        if !request.is_complete && !has_schedule && arguments.first().is_some_and(|it| it == "run") {
-            // Later flags win, so the test's own are defaults.
-            arguments.splice(1..1, self.arguments);
+        let mut command = CommandLine::read(&request.arguments);
+        // Another command has started this one, and the test's own settings are its defaults. A schedule has them already.
+        if let Some(given) = command.run_request()
+            && !request.is_complete
+            && given.schedule.is_none()
+            && let Some(own) = CommandLine::read(&self.command_line()).run_request()
+        {
+            *given = std::mem::take(given).over(std::mem::take(own));
         }
         let prepare = || {
             request.accept()?;
@@ -179,9 +197,21 @@ impl Test {
             eprintln!("error: {}", explain(&error));
             return Cause::Usage.code();
         }
-        let matches = CommandLine::command().args_override_self(true).get_matches_from(arguments);
-        let code = CommandLine::from_arg_matches(&matches).unwrap_or_else(|it| it.exit()).command.execute();
+        let code = command.execute();
         (0..=u8::MAX).find(|number| ExitCode::from(*number) == code).unwrap_or(Cause::SetUp.code())
+    }
+
+    /// Returns the arguments of `ordeal` that run the test.
+    fn command_line(&self) -> Vec<String> {
+        [vec!["run".to_owned(), "--json".to_owned()], self.arguments.clone(), self.request.flags()].concat()
+    }
+}
+
+impl CommandLine {
+    /// Exits with a usage error if the arguments are invalid.
+    fn read(arguments: &[String]) -> HarnessCommand {
+        let matches = CommandLine::command().args_override_self(true).get_matches_from(arguments);
+        CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command
     }
 }
 

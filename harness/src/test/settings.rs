@@ -1,4 +1,4 @@
-//! The typed settings of a [`Test`]. Each adds a flag of `ordeal run`, which validates it and has its default.
+//! The typed settings of a [`Test`]. Each sets a part of its request, and `ordeal run` has the defaults.
 
 use std::fmt::{self, Display};
 use std::path::Path;
@@ -7,9 +7,11 @@ use std::time::Duration;
 use clap::ValueEnum;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_lab::NetChoice;
+use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::DiskModel;
-use ordeal_plan::{FaultKind, ReadLevel, Strategy};
+use ordeal_plan::{FaultKind, FaultSelection, ReadLevel, Strategy};
 use ordeal_results::artifacts::Requirement;
+use ordeal_run::request::RunRequest;
 
 use super::Test;
 
@@ -53,7 +55,7 @@ pub enum BuiltinWorkload {
 
 impl Display for BuiltinWorkload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&name(self))
+        f.pad(self.to_possible_value().expect("no variant is skipped").get_name())
     }
 }
 
@@ -61,67 +63,67 @@ impl Display for BuiltinWorkload {
 impl Test {
     /// Sets a parameter of the system file, or a variable of the compose file.
     pub fn set(self, key: &str, value: &str) -> Test {
-        self.flag("set", format_args!("{key}={value}"))
+        self.with(|request| request.options.set.push(format!("{key}={value}")))
     }
 
     /// Sets the number of nodes.
     pub fn nodes(self, count: u32) -> Test {
-        self.flag("nodes", count)
+        self.with(|request| request.options.nodes = Some(count))
     }
 
     /// Sets the network backend.
     pub fn net(self, backend: NetChoice) -> Test {
-        self.flag("net", name(&backend))
+        self.with(|request| request.net = Some(backend))
     }
 
     /// Runs a built-in workload.
     pub fn builtin_workload(self, workload: BuiltinWorkload) -> Test {
-        self.flag("workload", workload)
+        self.with(|request| request.options.workload = Some(workload.to_string().as_str().into()))
     }
 
     /// Sets the number of clients.
     pub fn clients(self, count: u32) -> Test {
-        self.flag("clients", count)
+        self.with(|request| request.options.clients = Some(count))
     }
 
     /// Sets the number of keys that are in use at once.
     pub fn keys(self, count: u32) -> Test {
-        self.flag("keys", count)
+        self.with(|request| request.options.keys = Some(count))
     }
 
     /// Sets the requests per second of all clients together.
     pub fn rate(self, per_second: u32) -> Test {
-        self.flag("rate", per_second)
+        self.with(|request| request.options.rate = Some(per_second))
     }
 
     /// Sets the consistency that reads ask for.
     pub fn read_level(self, level: ReadLevel) -> Test {
-        self.flag("read-level", level)
+        self.with(|request| request.options.read_level = Some(level))
     }
 
     /// Sets how long an operation may take before its outcome is unknown.
     pub fn op_timeout(self, time: Duration) -> Test {
-        self.duration("op-timeout", time)
+        self.with(|request| request.options.op_timeout = Some(time))
     }
 
     /// Sets the duration of the workload and the faults.
     pub fn time(self, time: Duration) -> Test {
-        self.duration("time", time)
+        self.with_time(Some(time))
     }
 
     /// Runs until each episode has had a turn, instead of for a fixed time.
     pub fn auto_time(self) -> Test {
-        self.flag("time", "auto")
+        self.with_time(None)
     }
 
     /// Sets the seed of every random choice.
     pub fn seed(self, seed: u64) -> Test {
-        self.flag("seed", seed)
+        self.with(|request| request.options.seed = Some(seed))
     }
 
     /// Sets the directory where runs are kept.
     pub fn store(self, dir: impl AsRef<Path>) -> Test {
-        self.flag("store", dir.as_ref().display())
+        self.arg(format!("--store={}", dir.as_ref().display()))
     }
 }
 
@@ -129,38 +131,40 @@ impl Test {
 impl Test {
     /// Allows only these fault kinds. With none, the run has no faults.
     pub fn fault_kinds(self, kinds: impl IntoIterator<Item = FaultKind>) -> Test {
-        let kinds = list(kinds);
-        self.faults(if kinds.is_empty() { "none" } else { &kinds })
+        self.with(|request| request.faults = Some(FaultSelection::of(kinds)))
     }
 
     /// Like [`Test::fault_kinds`], in the syntax of `--faults`, such as `kill,partition` or `swarm`.
     pub fn faults(self, kinds: &str) -> Test {
-        self.flag("faults", kinds)
+        self.arg(format!("--faults={kinds}"))
     }
 
     /// Runs the faults in a schedule file, instead of allowing kinds. The test's settings override the file's.
     pub fn schedule(self, file: impl AsRef<Path>) -> Test {
-        self.flag("schedule", file.as_ref().display())
+        self.with(|request| request.schedule = Some(file.as_ref().to_owned()))
     }
 
     /// Sets how faults and clients are chosen.
     pub fn strategy(self, strategy: Strategy) -> Test {
-        self.flag("strategy", name(&strategy))
+        self.with(|request| request.options.strategy = Some(strategy))
     }
 
     /// Sets the failover time, which is the unit of the waits in episodes. By default it is measured.
     pub fn failover(self, time: Duration) -> Test {
-        self.duration("failover", time)
+        self.with(|request| request.options.failover = Some(time))
     }
 
     /// Makes the nodes' clocks and timers run this many times faster. [`Test::time`] stays real time.
     pub fn speed(self, factor: u32) -> Test {
-        self.flag("speed", factor)
+        match Speed::new(factor) {
+            Some(speed) => self.with(|request| request.options.speed = Some(speed)),
+            None => Test { error: Some(format!("the speed must be 1 to {}", Speed::MAX)), ..self },
+        }
     }
 
     /// Sets what a power loss may do to unsynced data.
     pub fn disk_model(self, model: DiskModel) -> Test {
-        self.flag("disk-model", name(&model))
+        self.with(|request| request.options.disk_model = Some(model))
     }
 }
 
@@ -169,45 +173,41 @@ impl Test {
     /// States the system's promise: a [`Consistency`](crate::Consistency), or for transactions an isolation level such
     /// as `"snapshot-isolation".parse::<ConsistencyModel>()?`. It may be called for several.
     pub fn consistency_model(self, model: impl Into<ConsistencyModel>) -> Test {
-        self.flag("consistency-models", model.into())
+        self.with(|request| request.options.consistency_models.push(model.into()))
     }
 
     /// Switches the durability audit on or off.
     pub fn audit(self, is_on: bool) -> Test {
-        self.flag("audit", is_on)
+        self.with(|request| request.options.audit = Some(is_on))
     }
 
     /// Limits the time of the checker.
     pub fn check_time(self, time: Duration) -> Test {
-        self.duration("check-time", time)
+        self.with(|request| request.check_time = Some(time))
     }
 
     /// Requires that this many operations complete.
     pub fn require_ops(self, count: usize) -> Test {
-        self.flag("require-ops", count)
+        self.with(|request| request.require_ops = Some(count))
     }
 
     /// Requires that every fault meets an availability limit, such as `"recover<5s".parse()?`. It may be called for
     /// several.
     pub fn require(self, limit: Requirement) -> Test {
-        self.flag("require", limit)
+        self.with(|request| request.require.push(limit))
     }
 }
 
 impl Test {
-    pub(super) fn flag(self, name: &str, value: impl Display) -> Test {
-        self.arg(format!("--{name}={value}"))
+    pub(super) fn with(mut self, change: impl FnOnce(&mut RunRequest)) -> Test {
+        change(&mut self.request);
+        self
     }
 
-    fn duration(self, name: &str, time: Duration) -> Test {
-        self.flag(name, format_args!("{}ms", time.as_millis()))
+    /// Without a time, the run lasts until each episode has had a turn.
+    fn with_time(mut self, time: Option<Duration>) -> Test {
+        self.request.options.time = time;
+        self.request.options.auto_time = time.is_none();
+        self
     }
-}
-
-fn name(value: &impl ValueEnum) -> String {
-    value.to_possible_value().expect("no variant is skipped").get_name().to_owned()
-}
-
-fn list(items: impl IntoIterator<Item = impl Display>) -> String {
-    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(",")
 }

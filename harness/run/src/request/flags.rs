@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use anyhow::anyhow;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Id};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Id};
 use ordeal_base::text::one_line;
 use ordeal_client::duration::parse as span;
 use ordeal_plan::flags::{self, Field};
@@ -37,7 +37,9 @@ struct AnyName;
 impl RunRequest {
     /// Parses the flags that a user has written in a file.
     pub fn parse(flags: &[String]) -> anyhow::Result<RunRequest> {
-        parse_flags::<RunFlags>(COMMAND.clone(), flags).map(|flags| flags.0)
+        // It changes only what a run prints.
+        let verbose = Arg::new("verbose").short('v').long("verbose").action(ArgAction::SetTrue);
+        parse_flags::<RunFlags>(COMMAND.clone().arg(verbose), flags).map(|flags| flags.0)
     }
 
     /// Returns the flags that ask for it. They have its secrets, unless its options are masked.

@@ -19,6 +19,8 @@ pub struct Guidance {
     /// Classes of events at which the run chooses no strike.
     pub avoided_events: Vec<String>,
     pub skipped_replays: SkippedReplays,
+    /// The number of jobs among which the cores are divided.
+    pub jobs: Option<usize>,
     /// A file for the microseconds of processor time that the run has used itself, without its nodes.
     pub cpu_time_file: Option<PathBuf>,
 }

@@ -88,7 +88,7 @@ impl Absence {
         let rate = trend.rate();
         Absence {
             passed_replays: trend.passes(),
-            earlier_replays: rate.plays,
+            earlier_replays: rate.runs,
             earlier_failed: rate.failed,
             chance_of_luck: trend.luck(),
         }

@@ -10,11 +10,12 @@ use serde::Serialize;
 
 use super::changes::{Absence, Builds};
 use super::{NIGHTS_MAX, date, duration, plural};
-use crate::nightly::known::is_name_of;
-use crate::nightly::record::{self, Example, Rate, Record, group_id};
+use crate::nightly::record::{self, Example, Record};
 use crate::nightly::store::{FAILURES, SCHEDULES};
 use crate::nightly::trend::Trend;
 use crate::run::child::STDERR;
+use crate::run::names::{group_id, is_name_of};
+use crate::shrink::Rate;
 
 /// A group of failures over all nights.
 #[derive(Debug, Serialize)]
@@ -222,7 +223,7 @@ impl Finding {
 
     /// The counts and the triage result in one line.
     pub(super) fn details(&self) -> String {
-        let rate = |Rate { failed, runs }| format!("{failed} of {}", plural(runs, "replay"));
+        let rate = |Rate { failed, runs }| format!("{failed} of {}", plural(runs.into(), "replay"));
         let is_gone = self.status == Status::NoLongerSeen;
         let shrunk = self.shrunk_from.zip(self.faults);
         let parts = [

@@ -8,7 +8,7 @@ use ordeal_results::artifacts::FaultTable;
 use super::changes::Change;
 use super::{FINDINGS, Fact, Finding, Link, Night, Report, Status, duration, plural};
 use crate::nightly::build::Build;
-use crate::nightly::child_run::scenario_situation;
+use crate::nightly::policy::scenario_situation;
 use crate::nightly::store::PAGE;
 
 const STYLE: &str = include_str!("style.css");
@@ -19,8 +19,17 @@ const LINKS_MAX: usize = 6;
 const BUILD_CHARS_MAX: usize = 16;
 /// The width of the longest bar of the trend.
 const BAR_PIXELS: u64 = 120;
-const PROFILE_COLUMNS: [&str; 8] =
-    ["Profile", "Time", "Passed", "Failed", "Inconclusive", "Operations", "Faults", "Crash states"];
+const PROFILE_COLUMNS: [&str; 9] = [
+    "Profile",
+    "Time",
+    "Passed",
+    "Failed",
+    "Inconclusive",
+    "Partial",
+    "Operations",
+    "Faults",
+    "Crash states",
+];
 const TREND_COLUMNS: [&str; 8] =
     ["Night", "Build", "Result", "Runs", "Failed", "Operations", "Coverage", "Findings"];
 
@@ -194,6 +203,7 @@ impl Report {
                     td { (counts.passed) }
                     td { (counts.failed) }
                     td { (counts.inconclusive) }
+                    td { (counts.partial) }
                     td { (counts.operations) }
                     td { (counts.faults) }
                     td { (counts.crash_states) }

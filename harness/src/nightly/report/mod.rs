@@ -32,11 +32,13 @@ pub(crate) use self::pages::page_of;
 use self::warnings::AmbiguousEntry;
 use self::weak::WeakProfile;
 use super::build::Build;
-use super::record::{self, Counts, ProfileStats, Record, State, Warning, group_id};
+use super::config::Profile;
+use super::record::{self, Counts, ProfileStats, Record, State, Warning};
 use super::store::{self, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
 use super::trend::{Chronicle, has_tested};
 use super::usage::UNDER_FAULTS;
 use crate::run::child::most_severe;
+use crate::run::names::group_id;
 
 /// The page lists all assertions that never held.
 const NEVER_HELD_CHARS_MAX: usize = 400;
@@ -365,7 +367,7 @@ impl Report {
             let list = head(&missed.join("; "), NEVER_HELD_CHARS_MAX);
             facts.push(("unmet", format!("{} never held: {list}", counted(missed.len(), "assertion"))));
         }
-        let idle = self.profiles.iter().filter(|(_, stats)| stats.counts.runs == 0);
+        let idle = self.profiles.iter().filter(|(_, stats)| stats.counts.runs + stats.counts.partial == 0);
         let idle = Vec::from_iter(idle.map(|(name, _)| name.as_str()));
         if !idle.is_empty() {
             facts.push(("not run", idle.join(", ")));
@@ -538,7 +540,11 @@ impl Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} passed, {} failed, {} inconclusive", self.passed, self.failed, self.inconclusive)
+        write!(f, "{} passed, {} failed, {} inconclusive", self.passed, self.failed, self.inconclusive)?;
+        if self.partial > 0 {
+            write!(f, ", {} partial", self.partial)?;
+        }
+        Ok(())
     }
 }
 
@@ -604,8 +610,12 @@ fn problems(record: &Record, is_running: bool) -> Vec<NightProblem> {
             }
         });
     }
-    let mut upgrades =
-        settings.config.profiles.iter().filter(|profile| profile.has_flag("--upgrade-from")).peekable();
+    // The night can do without an optional one.
+    let is_upgrade = |profile: &&Profile| {
+        !profile.optional
+            && profile.run_request().is_some_and(|request| request.options.upgrade_from.is_some())
+    };
+    let mut upgrades = settings.config.profiles.iter().filter(is_upgrade).peekable();
     if !record.counts().has_tested() {
         problems.push(problem(Cause::Requirement, "nothing was tested: no run checked any operation"));
     } else if upgrades.peek().is_some()

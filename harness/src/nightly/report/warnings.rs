@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::plural;
-use crate::nightly::record::{Record, Warning, group_id};
+use crate::nightly::record::{Record, Warning};
+use crate::run::names::group_id;
 
 /// An entry of `[[known]]` that does not name one group.
 #[derive(Debug, Serialize)]

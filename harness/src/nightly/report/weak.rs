@@ -120,7 +120,9 @@ pub(super) fn canary_hint(error: &str) -> String {
 }
 
 fn profile_hint(text: &str, profile: Option<&Profile>, run_ms: u64) -> String {
-    let has_own_time = profile.is_some_and(|it| it.time.is_some() || it.has_flag("--schedule"));
+    let has_own_time = profile.is_some_and(|it| {
+        it.time.is_some() || it.run_request().is_some_and(|request| request.schedule.is_some())
+    });
     let longer =
         Time(hint::AUTO_FACTOR * profile.and_then(|it| it.time).map_or(run_ms, |time| time.0)).to_string();
     hint::rewrite(text, |flag, value| match (flag, value.map(|it| if it == "auto" { &longer } else { it })) {

@@ -11,20 +11,21 @@ use ordeal_base::units::millis;
 use ordeal_lab as lab;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::{LabKind, NetChoice};
-use ordeal_output::exit::Cause;
 use ordeal_output::interrupt::Interrupt;
+use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_output::progress::{explain, say};
 use ordeal_plan::timing::rescale;
 use ordeal_plan::{Schedule, has_episodes, timed_families};
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{RealTimeReplay, Recurrence, Store, Summary};
+use ordeal_results::artifacts::{RealTimeReplay, Recurrence, Summary};
 use ordeal_run::amend::add_real_time_replay;
+use ordeal_run::request::SkippedReplays;
 use ordeal_run::spec::TestSpec;
 
-use super::replay::{describe, load};
-use crate::nightly::skipped_replays;
-use crate::run::pool::Pool;
-use crate::run::replay::REAL_TIME_DIR;
+use super::names::is_name_of;
+use super::replay::{REAL_TIME_DIR, Replay};
+use super::reproducer::Reproducer;
+use super::sought::ReplayOutcome;
 use crate::shrink::suspected_schedules;
 
 /// The user is waiting for the verdict, so no replay starts that would probably end after this time.
@@ -38,9 +39,9 @@ const REPLAYS_MAX: usize = 3;
 
 /// Replays the failure of a run at this speed, if it needs that, and revises its summary. An error or an interrupt
 /// leaves the verdict as it is.
-pub(super) fn replay_failure(result: &mut RunResult, spec: &TestSpec) {
+pub(crate) fn replay_failure(result: &mut RunResult, spec: &TestSpec) {
     let (speed, net) = (spec.options.speed(), spec.environment.net);
-    let is_skipped = skipped_replays::contains(&spec.guidance.skipped_replays, &result.problems);
+    let is_skipped = is_skipped(&spec.guidance.skipped_replays, &result.problems);
     let is_interrupted = || Interrupt::watch(Arc::new(Latch::new())).is_ok_and(|it| it.is_requested());
     if !speed.is_fast() || !result.is_bug() || is_skipped || is_interrupted() {
         return;
@@ -59,6 +60,18 @@ pub(super) fn replay_failure(result: &mut RunResult, spec: &TestSpec) {
     }
 }
 
+/// Returns whether a list has the failure of a run with these problems, the most serious first.
+pub(crate) fn is_skipped(skipped: &SkippedReplays, problems: &[Problem]) -> bool {
+    match (skipped, problems.first()) {
+        (SkippedReplays::All, _) => true,
+        (SkippedReplays::None, _) | (_, None) => false,
+        (SkippedReplays::Listed { names, all_but_deadlines }, Some(first)) => {
+            names.iter().any(|name| is_name_of(name, &first.signature))
+                || (*all_but_deadlines && problems.iter().all(|it| it.kind != ProblemKind::NotRecovered))
+        }
+    }
+}
+
 fn replay(
     summary: &Summary,
     speed: Speed,
@@ -67,7 +80,7 @@ fn replay(
 ) -> anyhow::Result<()> {
     let since = Instant::now();
     let store = summary.run_dir().path().join(REAL_TIME_DIR);
-    let (_, mut original) = load(&Store::at(&store), &summary.dir, net).map_err(|failure| failure.error)?;
+    let mut original = Replay::of(&summary.run_dir())?;
     record.candidate_faults = Some(candidate_faults(&original.schedule, original.window_ms));
     // A change of members or shards cannot simply be made again.
     let faults = &original.schedule.entries;
@@ -76,30 +89,29 @@ fn replay(
     original.schedule.options.speed = Some(Speed::REAL);
     original.schedule.options.repeat = Some(!is_once);
     let scripts = scripts(&original.schedule, original.window_ms, speed);
-    let mut pool = Pool::new(&original, net, store.clone(), Some(1))?;
-    pool.abandon_at = Some(since + TIME_MAX);
+    let mut reproducer = Reproducer::new(&original, net, store.clone(), Some(1))?;
+    reproducer.abandon_at = Some(since + TIME_MAX);
     let mut replay_all = || {
         for schedule in scripts.iter().cycle().take(REPLAYS_MAX) {
             // This process may be in the sandbox, whose network the original run has used.
-            let (replayed, took) =
-                lab::apart(summary.lab.unwrap_or(LabKind::Proxy), || pool.run_replay(schedule, &[]))?;
-            say(&format!("replay at speed 1: {}", describe(&replayed)));
-            let has_passed = [0, Cause::Requirement.code()].contains(&replayed.summary.exit);
-            let result = match original.is_same(&replayed) {
-                true => Recurrence::Recurred,
-                false if replayed.is_bug() => Recurrence::OtherFailure,
-                false if has_passed && !original.is_inconclusive(&replayed) => Recurrence::NotRecurred,
-                false => Recurrence::Unknown,
+            let attempt =
+                lab::apart(summary.lab.unwrap_or(LabKind::Proxy), || reproducer.run_replay(schedule, &[]))?;
+            say(&format!("replay at speed 1: {}", attempt.describe()));
+            let result = match attempt.outcome {
+                ReplayOutcome::Recurred => Recurrence::Recurred,
+                ReplayOutcome::OtherFailure { .. } => Recurrence::OtherFailure,
+                ReplayOutcome::Passed => Recurrence::NotRecurred,
+                ReplayOutcome::Inconclusive(_) => Recurrence::Unknown,
             };
             note_replay(record, schedule, result);
-            if result == Recurrence::Recurred || since.elapsed() + took > BUDGET {
+            if result == Recurrence::Recurred || since.elapsed() + attempt.took > BUDGET {
                 break;
             }
         }
         Ok(())
     };
     let result = replay_all();
-    drop(pool);
+    drop(reproducer);
     if record.result < Recurrence::OtherFailure {
         // A failure to remove them only wastes space.
         let _ = std::fs::remove_dir_all(store);

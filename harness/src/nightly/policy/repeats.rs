@@ -8,12 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ordeal_plan::{FaultKind, KindSet};
+use ordeal_plan::{FaultKind, FaultSelection, KindSet, Variation};
 use ordeal_results::artifacts::FaultTable;
+use ordeal_run::request::RunRequest;
 
-use super::circumstances::Circumstances;
-use super::config::flag_name;
-use super::profiles::VARY_ALL;
+use crate::nightly::outcome::Circumstances;
 
 /// The last run of this many waits in full.
 const FULL_WAIT_CYCLE: u64 = 10;
@@ -28,8 +27,6 @@ const ABSENCES: [FaultKind; 4] = [FaultKind::Kill, FaultKind::Power, FaultKind::
 const ABSENCES_MIN: usize = 2;
 /// Damage to a node's files shows only when it loads them again, so one of these stays.
 const CRASHES: [FaultKind; 2] = [FaultKind::Kill, FaultKind::Power];
-/// A run with one of these flags has chosen its faults, or needs certain ones.
-const OWN_FAULTS: [&str; 5] = ["--faults", "--nemesis", "--schedule", "--require", "--require-ops"];
 
 #[derive(Default)]
 pub(super) struct Repeats {
@@ -72,40 +69,39 @@ impl Repeats {
     }
 
     /// Returns the signatures of the failures for which the run with this number need not wait in full.
-    pub(super) fn known(&self, run: u64) -> Vec<&str> {
+    pub(super) fn known(&self, run: u64) -> Vec<String> {
         if (run + 1).is_multiple_of(FULL_WAIT_CYCLE) {
             return Vec::new();
         }
-        self.known.iter().map(String::as_str).collect()
+        self.known.iter().cloned().collect()
     }
 
     /// Returns the classes of events that the run with this number must not strike.
-    pub(super) fn avoided_events(&self, run: u64) -> Vec<&str> {
+    pub(super) fn avoided_events(&self, run: u64) -> Vec<String> {
         if (run + 1).is_multiple_of(FREE_CYCLE) {
             return Vec::new();
         }
-        self.repeated().flat_map(|repeat| &repeat.common.events).map(String::as_str).collect()
+        self.repeated().flat_map(|repeat| &repeat.common.events).cloned().collect()
     }
 
-    /// Takes kinds out of the next run, if its arguments let it draw them. `covered` has the night's faults so far.
-    pub(super) fn avoid_kinds(&mut self, args: &mut Vec<String>, covered: &FaultTable) {
-        if args.iter().all(|arg| arg != VARY_ALL)
-            || args.iter().any(|arg| OWN_FAULTS.contains(&flag_name(arg)))
-        {
+    /// Takes kinds out of the next run, if its request lets it draw them. `covered` gives the night's faults so far.
+    pub(super) fn avoid_kinds(&mut self, request: &mut RunRequest, covered: impl FnOnce() -> FaultTable) {
+        let has_own_faults =
+            request.faults.is_some() || request.schedule.is_some() || !request.options.nemesis.is_empty();
+        let has_limits = !request.require.is_empty() || request.require_ops.is_some();
+        if !request.options.vary.contains(&Variation::All) || has_own_faults || has_limits {
             return;
         }
         self.drawn_runs += 1;
-        let mut avoided = self.avoided_kinds(covered);
+        let mut avoided = self.avoided_kinds(&covered());
         // The night still lacks the kinds that it puts first.
-        let first =
-            args.iter().filter_map(|arg| arg.strip_prefix("--first=")).flat_map(|list| list.split(','));
-        for wanted in first.filter_map(FaultKind::find) {
+        for wanted in request.options.first.iter().filter_map(|name| FaultKind::find(name)) {
             avoided = avoided.filter(|kind| kind.family() != wanted.family());
         }
         if avoided.is_empty() || self.drawn_runs.is_multiple_of(FREE_CYCLE) {
             self.free_runs += 1;
         } else {
-            args.push(format!("--faults=all,-{}", avoided.names().join(",-")));
+            request.faults = Some(FaultSelection { excluded: avoided, ..FaultSelection::ALL });
         }
     }
 
@@ -153,6 +149,8 @@ mod tests {
 
     use super::*;
 
+    const VARY_ALL: &str = "--vary=all";
+
     fn sighting(events: &[&str], kinds: &[FaultKind]) -> Circumstances {
         Circumstances {
             events: events.iter().map(|class| (*class).to_owned()).collect(),
@@ -175,9 +173,10 @@ mod tests {
                            "packets": {"faults": 90}, "disk": {"faults": 0}});
         let roles = serde_json::from_value(json!({"nodes": cells})).unwrap();
         let covered = FaultTable { roles };
-        let mut args = Vec::from_iter(given.iter().map(|arg| (*arg).to_owned()));
-        repeats.avoid_kinds(&mut args, &covered);
-        args.get(given.len()).cloned()
+        let given = RunRequest::parse(&Vec::from_iter(given.iter().map(|arg| (*arg).to_owned()))).unwrap();
+        let mut request = given.clone();
+        repeats.avoid_kinds(&mut request, || covered);
+        request.flags().into_iter().find(|flag| !given.flags().contains(flag))
     }
 
     #[test]

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_run::request::SkippedReplays;
 
-use super::known::is_name_of;
-use super::record::Record;
-use super::triage::allowance_ms;
+use crate::nightly::record::Record;
+use crate::nightly::triage::allowance_ms;
 
 /// Lists the groups that have had their replay tonight and the accepted ones, and all others once triage has no time left.
 pub(super) fn list(tonight: &Record) -> SkippedReplays {
@@ -17,24 +15,15 @@ pub(super) fn list(tonight: &Record) -> SkippedReplays {
     SkippedReplays::Listed { names, all_but_deadlines: allowance_ms(tonight, 0) == 0 }
 }
 
-/// Returns whether a list has the failure of a run with these problems, the most serious first.
-pub(crate) fn contains(skipped: &SkippedReplays, problems: &[Problem]) -> bool {
-    match (skipped, problems.first()) {
-        (SkippedReplays::All, _) => true,
-        (SkippedReplays::None, _) | (_, None) => false,
-        (SkippedReplays::Listed { names, all_but_deadlines }, Some(first)) => {
-            names.iter().any(|name| is_name_of(name, &first.signature))
-                || (*all_but_deadlines && problems.iter().all(|it| it.kind != ProblemKind::NotRecovered))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use ordeal_output::problem::{Problem, ProblemKind};
     use ordeal_results::artifacts::RealTimeReplay;
 
     use super::*;
-    use crate::nightly::record::{Group, group_id};
+    use crate::nightly::record::Group;
+    use crate::run::names::group_id;
+    use crate::run::real_time::is_skipped;
 
     #[test]
     fn a_failure_is_replayed_once_unless_it_is_accepted_or_triage_has_no_time() {
@@ -44,7 +33,7 @@ mod tests {
             let mut tonight = Record::default();
             (tonight.settings.budget_ms, tonight.settings.jobs) = (60_000, 1);
             change(&mut tonight);
-            problems.each_ref().map(|problem| contains(&list(&tonight), std::slice::from_ref(problem)))
+            problems.each_ref().map(|problem| is_skipped(&list(&tonight), std::slice::from_ref(problem)))
         };
         let stuck = &problems[1].signature;
         assert_eq!(skipped(&|_| {}), [false, false]);

@@ -1,4 +1,4 @@
-//! Replays schedules in child processes, several at a time.
+//! Replays schedules in child processes, several at a time, and says what each has shown.
 //!
 //! Results are returned in the order in which the replays were started. Failing replays end sooner, so taking the first
 //! to finish would overstate the rate.
@@ -9,16 +9,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use clap::ValueEnum;
 use nix::sys::signal::Signal;
+use ordeal_base::text::printable;
 use ordeal_lab::NetChoice;
 use ordeal_lab::procfs::Ticks;
 use ordeal_plan::Schedule;
 use ordeal_results::artifacts::RunResult;
+use ordeal_run::request::RunRequest;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::child::{self, Process, error_line, read_result, read_stderr};
 use super::replay::Replay;
+use super::sought::ReplayOutcome;
 
 const TICK: Duration = Duration::from_millis(20);
 /// How long the idle time of the cores is measured.
@@ -27,7 +29,7 @@ const SAMPLE_TIME: Duration = Duration::from_millis(300);
 const JOBS_MAX: usize = 8;
 
 /// The replays that are running, or have ended and were not asked for yet.
-pub(crate) struct Pool<'a> {
+pub(crate) struct Reproducer<'a> {
     replay: &'a Replay,
     net: NetChoice,
     store: PathBuf,
@@ -40,6 +42,14 @@ pub(crate) struct Pool<'a> {
     interrupted: Arc<AtomicBool>,
 }
 
+/// A replay that has ended.
+pub(crate) struct Attempt {
+    pub(crate) result: RunResult,
+    pub(crate) outcome: ReplayOutcome,
+    /// Its wall time.
+    pub(crate) took: Duration,
+}
+
 struct Job {
     schedule: Schedule,
     process: Process,
@@ -47,8 +57,8 @@ struct Job {
     took: Option<Duration>,
 }
 
-impl<'a> Pool<'a> {
-    /// Creates a pool that keeps its runs in `store`. By default it has a job for each idle core.
+impl<'a> Reproducer<'a> {
+    /// Creates one that keeps its runs in `store`. By default it has a job for each idle core.
     pub(crate) fn new(
         replay: &'a Replay,
         net: NetChoice,
@@ -60,7 +70,7 @@ impl<'a> Pool<'a> {
             signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
         }
         let jobs = jobs.map_or_else(|| idle_cores().clamp(1, JOBS_MAX), usize::from);
-        Ok(Pool {
+        Ok(Reproducer {
             replay,
             net,
             store,
@@ -76,13 +86,13 @@ impl<'a> Pool<'a> {
         self.interrupted.load(Ordering::Relaxed)
     }
 
-    /// Returns the result and the wall time of one replay. Meanwhile the free jobs start on the `upcoming` schedules,
+    /// Makes one replay. Meanwhile the free jobs start on the `upcoming` schedules,
     /// and replays of any others are abandoned.
     pub(crate) fn run_replay(
         &mut self,
         schedule: &Schedule,
         upcoming: &[Schedule],
-    ) -> anyhow::Result<(RunResult, Duration)> {
+    ) -> anyhow::Result<Attempt> {
         let wanted = Vec::from_iter(std::iter::once(schedule).chain(upcoming));
         self.started.retain(|job| job.took.is_some() || wanted.contains(&&job.schedule));
         let mut is_signalled = false;
@@ -98,24 +108,27 @@ impl<'a> Pool<'a> {
             if let Some((at, took)) = oldest.and_then(|at| Some((at, self.started[at].took?))) {
                 break (self.started.remove(at), took);
             }
-            for (at, &next) in wanted.iter().enumerate().filter(|_| !is_signalled) {
+            for (at, &next) in wanted.iter().enumerate() {
                 let running = self.started.iter().filter(|job| job.took.is_none()).count();
                 let copies = self.started.iter().filter(|job| job.schedule == *next).count();
-                if copies <= wanted[..at].iter().filter(|it| **it == next).count()
+                if !is_signalled
+                    && copies <= wanted[..at].iter().filter(|it| **it == next).count()
                     && (at == 0 || running < self.jobs)
                 {
                     self.started.push(self.start(next)?);
                 }
             }
             if self.is_interrupted() && !std::mem::replace(&mut is_signalled, true) {
-                self.started.iter_mut().for_each(|job| job.process.signal(Signal::SIGTERM));
+                for job in &mut self.started {
+                    job.process.signal(Signal::SIGTERM);
+                }
             }
             std::thread::sleep(TICK);
         };
         let dir = &job.process.dir;
         let result = read_result(dir)
             .with_context(|| format!("the replay did not start: {}", error_line(&read_stderr(dir))))?;
-        Ok((result, took))
+        Ok(Attempt { outcome: self.replay.sought.assess(&result), result, took })
     }
 
     fn start(&self, schedule: &Schedule) -> anyhow::Result<Job> {
@@ -123,13 +136,24 @@ impl<'a> Pool<'a> {
         let path = dir.path().join("schedule");
         let mut command = child::command("run");
         std::fs::write(&path, schedule.to_string())?;
-        command.arg("--json").arg("--schedule").arg(path).args(self.replay.request(schedule).flags());
-        command.args(self.net.to_possible_value().map(|net| format!("--net={}", net.get_name())));
+        let request =
+            RunRequest { schedule: Some(path), net: Some(self.net), ..self.replay.request(schedule) };
+        command.arg("--json").args(request.flags());
         command.args(self.keep_up.iter().map(|dir| format!("--keep-up={}", dir.display())));
         let process = Process::spawn(command, dir.path(), &self.store)?;
         // The process removes it from now on.
         let _ = dir.keep();
         Ok(Job { schedule: schedule.clone(), process, since: Instant::now(), took: None })
+    }
+}
+
+impl Attempt {
+    /// Describes it in a line.
+    pub(crate) fn describe(&self) -> String {
+        let named = self.result.clone().named();
+        let text = named.problems.first().map_or(&named.summary.sentence, |first| &first.text);
+        let line = printable(text.lines().next().unwrap_or_default());
+        format!("exit code {}, run {}: {line}", named.summary.exit, named.summary.run)
     }
 }
 

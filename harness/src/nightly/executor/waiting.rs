@@ -1,47 +1,18 @@
-//! Starts the next run while another has stopped searching.
-//!
-//! A canary, a run in its final checks and one that proves a hang mostly wait. If the night chooses the number of jobs,
-//! those do not count towards it, as long as the machine has room.
+//! Finds out from its events whether a run in progress has stopped searching, and mostly waits.
+
+use std::path::Path;
 
 use ordeal_results::artifacts::{Event, Store, spans};
 use ordeal_results::verdict::histories::phase_ns;
-
-use super::Runner;
-use super::job::Purpose;
 
 /// A run that has had no fault for this long waits for its cluster to recover.
 const QUIET_MS: u64 = 20_000;
 const NS_PER_MS: u64 = 1_000_000;
 
-impl Runner<'_> {
-    pub(super) fn has_free_job(&self) -> bool {
-        let jobs = self.settings.jobs;
-        let running = self.jobs.len() as u64;
-        running < jobs
-            || (self.working_jobs() < jobs
-                && running < self.jobs_max().min(2 * jobs)
-                && self.load.can_overlap(running))
-    }
-
-    /// Returns the number of jobs that do more than wait.
-    pub(super) fn working_jobs(&self) -> u64 {
-        self.jobs.iter().filter(|job| !job.is_waiting).count() as u64
-    }
-
-    /// Reads the events of the runs in progress, and notes which of them wait.
-    pub(super) fn note_waiting_jobs(&mut self) {
-        if self.settings.jobs_range.is_none() {
-            return;
-        }
-        let now_ms = self.now_ms();
-        for job in &mut self.jobs {
-            if matches!(job.task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. })
-                && let Some(run) = Store::at(&job.process.dir).runs().unwrap_or_default().pop()
-            {
-                job.is_waiting = is_waiting(&run.read_events().unwrap_or_default(), now_ms - job.started_ms);
-            }
-        }
-    }
+/// `store` is the directory of its job.
+pub(super) fn is_run_waiting(store: &Path, age_ms: u64) -> bool {
+    let run = Store::at(store).runs().unwrap_or_default().pop();
+    run.is_some_and(|run| is_waiting(&run.read_events().unwrap_or_default(), age_ms))
 }
 
 /// Returns whether a run of this age is past its faults, for now or for good.

@@ -8,15 +8,14 @@
 
 use std::time::Duration;
 
-use ordeal_lab::procfs::Ticks;
-
 /// With a larger idle share, a job is added.
 const SPARE: f64 = 0.3;
 /// With a smaller idle share, the nodes wait for a processor, and a job is removed.
 const SATURATED: f64 = 0.1;
 /// With a smaller idle share, a run that went badly may have been starved.
 const CONTENDED: f64 = 0.5;
-const SAMPLE_MS: u64 = 5_000;
+/// The interval at which the executor measures the idle cores.
+pub(in crate::nightly) const SAMPLE_MS: u64 = 5_000;
 /// The least weight of the newest sample in the average of the idle cores. The average outlasts one busy run. It begins as
 /// the plain mean, because the first sample shows a start, which is the busiest part of a run.
 const SAMPLE_WEIGHT_MIN: f64 = 0.1;
@@ -25,17 +24,21 @@ const SETTLE_MS: u64 = 10_000;
 const COOL_DOWN_MS: u64 = 30_000;
 const BACKOFF_MS: u64 = 180_000;
 
+#[derive(Debug, Clone, Copy)]
+pub(in crate::nightly) struct Machine {
+    pub(in crate::nightly) cores: f64,
+    /// Whether the night may use only a share of the processors on which it runs.
+    pub(in crate::nightly) has_quota: bool,
+}
+
 pub(super) struct Load {
     cores: f64,
-    /// Whether it may use only a share of the processors on which it runs.
     has_quota: bool,
     /// The processor time and the real time of the jobs that have ended. Earlier ones count for less.
     job_cpu_time: Duration,
     job_time: Duration,
     /// The idle cores in the last sample, and on average.
     idle: Option<Idle>,
-    sampled_ms: u64,
-    ticks: Option<Ticks>,
     hold_until_ms: u64,
 }
 
@@ -47,18 +50,13 @@ struct Idle {
 }
 
 impl Load {
-    pub(super) fn new(now_ms: u64) -> Load {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
-        let ticks = Ticks::read();
+    pub(super) fn new(machine: Machine) -> Load {
         Load {
-            cores: cores as f64,
-            // Without the kernel's figures, only the night's own jobs count too.
-            has_quota: ticks.is_none_or(|ticks| ticks.processors > cores),
+            cores: machine.cores,
+            has_quota: machine.has_quota,
             job_cpu_time: Duration::ZERO,
             job_time: Duration::ZERO,
             idle: None,
-            sampled_ms: now_ms,
-            ticks,
             hold_until_ms: 0,
         }
     }
@@ -69,15 +67,9 @@ impl Load {
         self.job_time = self.job_time / 2 + took;
     }
 
-    /// Takes a sample if one is due, and returns the new number of jobs. After a reduction, more are still `running`.
-    pub(super) fn adapt(&mut self, now_ms: u64, jobs: u64, running: u64) -> u64 {
-        if now_ms < self.sampled_ms + SAMPLE_MS {
-            return jobs;
-        }
-        let before = std::mem::replace(&mut self.ticks, Ticks::read());
-        self.sampled_ms = now_ms;
-        let idle = before.zip(self.ticks).and_then(|(before, after)| after.idle_cores_since(before));
-        self.note_idle(idle.unwrap_or(self.cores));
+    /// Takes in a sample, and returns the new number of jobs. After a reduction, more are still `running`.
+    pub(super) fn adapt(&mut self, now_ms: u64, idle_cores: f64, jobs: u64, running: u64) -> u64 {
+        self.note_idle(idle_cores);
         self.next_jobs(now_ms, jobs, running)
     }
 
@@ -137,7 +129,7 @@ mod tests {
     use super::*;
 
     fn two_cores(idle: &[f64]) -> Load {
-        let mut load = Load { cores: 2.0, has_quota: false, ..Load::new(0) };
+        let mut load = Load::new(Machine { cores: 2.0, has_quota: false });
         for &cores in idle {
             load.note_idle(cores);
         }
