@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::isolation::IsolationReport;
-use super::maelstrom::{SetStatistics, Violation};
 use super::report::{Counts, Verdict};
+use super::rules::{SetStatistics, Violation};
 
 /// A verdict with its counterexample. Operation ids are those of [`crate::display::Row`].
 #[derive(Debug, Clone)]

@@ -13,7 +13,7 @@ use super::objects::Objects;
 use super::observed::{self, NOTHING_OBSERVED};
 use super::promises::{self, FinalReads};
 use super::report::{Report, Verdict};
-use super::{Analysis, Budget, Consistency, Interim, Progress, Strictness, maelstrom, transactions};
+use super::{Analysis, Budget, Consistency, Interim, Progress, Strictness, rules, transactions};
 use crate::cold_sort::ColdSort;
 use crate::display::{self, Excerpts, Status, moment, printable, shell_word};
 use crate::formats::{Caveats, FormatError, Imported, Input};
@@ -209,7 +209,7 @@ impl Pipeline {
         if self.model != ModelKind::KeyValue {
             operations.iter().try_for_each(|operation| self.require_call(operation.id, &operation.call))?;
         }
-        maelstrom::observe_errors(&mut imported.loaded.history, self.strictness);
+        rules::observe_errors(&mut imported.loaded.history, self.strictness);
         Ok((imported, caveats))
     }
 
@@ -270,7 +270,7 @@ impl Pipeline {
         let (mut analysis, remarks, candidates) = match by_graph.filter(is_final) {
             Some(result) => result?,
             None if self.model.has_rules() && !is_etcd => {
-                let (analysis, remarks) = maelstrom::check(self)?;
+                let (analysis, remarks) = rules::check(self)?;
                 (analysis, remarks, Vec::new())
             }
             None => {
@@ -384,11 +384,11 @@ impl Pipeline {
 
     /// Returns a warning if a strict check rejects a key-value history.
     fn strict_warning(&self, mut history: History) -> Option<String> {
-        let budget = maelstrom::observe_errors(&mut history, Strictness::Strict)
-            .then(|| maelstrom::warning_budget(&self.budget))?;
+        let budget = rules::observe_errors(&mut history, Strictness::Strict)
+            .then(|| rules::warning_budget(&self.budget))?;
         let anomaly = super::check(&history, &budget, &|_| {}).anomalies.into_iter().next()?;
         // The sentence names the kind itself.
-        Some(maelstrom::warning("error replies contradict other results", &anomaly.sentence))
+        Some(rules::warning("error replies contradict other results", &anomaly.sentence))
     }
 
     /// Returns a hint if one of the candidates, as the initial value, makes the history valid.

@@ -3,7 +3,7 @@
 
 use super::isolation::{self, Atom, Header, InputError, Transactions};
 use super::observed::{self, NOTHING_OBSERVED};
-use super::{Analysis, CheckError, Pipeline, Strictness, maelstrom};
+use super::{Analysis, CheckError, Pipeline, Strictness, rules};
 use crate::display::{Status, counted};
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
@@ -90,7 +90,7 @@ fn check_isolation(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis,
     let mut report = isolation::check_with(txns, models, &pipeline.budget, strictness)?;
     let mut analysis = Analysis::new(report.verdict, &report.summary());
     if strictness == Strictness::Maelstrom && report.verdict == Verdict::Valid {
-        let budget = maelstrom::warning_budget(&pipeline.budget);
+        let budget = rules::warning_budget(&pipeline.budget);
         let full = isolation::check_with(txns, models, &budget, Strictness::Strict)?;
         if full.verdict != Verdict::Valid {
             let reason = format!(
@@ -99,7 +99,7 @@ fn check_isolation(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis,
             );
             analysis = Analysis::new(Verdict::Valid, &reason);
             analysis.warnings.push(match full.anomalies.first() {
-                Some(anomaly) => maelstrom::warning(&anomaly.kind, &anomaly.sentence),
+                Some(anomaly) => rules::warning(&anomaly.kind, &anomaly.sentence),
                 None => full.summary(),
             });
             (analysis.counts, analysis.keys) = (full.counts, full.keys);
