@@ -23,7 +23,8 @@ pub struct Failing {
     /// Those of them whose completion the proof does not rely on.
     pub open: Vec<u64>,
     /// The longest legal order of `core`.
-    pub impasse: Option<Frontier>,
+    #[serde(rename = "impasse")]
+    pub frontier: Option<Frontier>,
 }
 
 /// The number of anomalies that get a proof.
@@ -37,7 +38,7 @@ pub fn failing(broken: &[AnomalyRecord], report: &Report, history: &History) -> 
         let named: Vec<OpId> = record.operations.iter().copied().map(OpId).collect();
         let Proof { core, open, frontier, .. } = Proof::of(history, &named, certificate)?;
         let [core, open] = [core, open].map(|ids| ids.iter().map(|id| id.0).collect());
-        Some(Failing { core, open, impasse: frontier, ..Failing::of(record) })
+        Some(Failing { core, open, frontier, ..Failing::of(record) })
     })
 }
 
@@ -64,7 +65,7 @@ impl Failing {
     /// Returns the steps of the proof, one per line.
     #[must_use]
     pub fn reasons(&self, history: &History) -> Vec<String> {
-        let Some(frontier) = &self.impasse else {
+        let Some(frontier) = &self.frontier else {
             let operations = self.all().into_iter().filter_map(|id| history.operation(OpId(id)));
             return operations.filter_map(versions).collect();
         };
@@ -108,7 +109,7 @@ impl Failing {
 
     /// Returns the same proof for another description of the same operations.
     pub(super) fn reworded(self, record: &AnomalyRecord) -> Failing {
-        Failing { core: self.core, open: self.open, impasse: self.impasse, ..Failing::of(record) }
+        Failing { core: self.core, open: self.open, frontier: self.frontier, ..Failing::of(record) }
     }
 
     fn of(record: &AnomalyRecord) -> Failing {
@@ -119,7 +120,7 @@ impl Failing {
             operations: record.operations.clone(),
             core: Vec::new(),
             open: Vec::new(),
-            impasse: None,
+            frontier: None,
         }
     }
 }
