@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
-use ordeal_history::check::{Checked, Pipeline};
+use ordeal_history::check::Pipeline;
 use ordeal_history::formats::Input;
 
 #[global_allocator]
@@ -27,19 +27,17 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let started = Instant::now();
     let model = args.next().map(|name| name.parse()).transpose()?;
-    match Pipeline::new(Input::new(Path::new(&path), None), model)?.run(&|_| {})? {
-        Checked::Keys(imported, _, report) => {
-            let (checked_ms, search_ms) = (started.elapsed().as_millis(), u128::from(report.elapsed_ms));
-            // `ordeal check` also reports the weaker guarantees.
-            std::hint::black_box(ordeal_history::check_guarantees(&imported.loaded.history, &report));
-            let guarantees_ms = started.elapsed().as_millis() - checked_ms;
-            println!("{}", report.sentence());
-            println!(
-                "reading {} ms, verdict {search_ms} ms, guarantees {guarantees_ms} ms",
-                checked_ms - search_ms
-            );
-        }
-        Checked::Other(analysis) => println!("{}", analysis.sentence),
+    let checked = Pipeline::new(Input::new(Path::new(&path), None), model)?.run(&|_| {})?;
+    println!("{}", checked.analysis.sentence);
+    if let Some(report) = &checked.report {
+        let (checked_ms, search_ms) = (started.elapsed().as_millis(), u128::from(report.elapsed_ms));
+        // `ordeal check` also reports the weaker guarantees.
+        std::hint::black_box(ordeal_history::check_guarantees(&checked.history, report));
+        let guarantees_ms = started.elapsed().as_millis() - checked_ms;
+        println!(
+            "reading {} ms, verdict {search_ms} ms, guarantees {guarantees_ms} ms",
+            checked_ms - search_ms
+        );
     }
     report("check", started, UsageWho::RUSAGE_SELF)
 }

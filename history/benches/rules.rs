@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use ordeal_history::check::report::Verdict;
-use ordeal_history::check::{Checked, Consistency, Pipeline};
+use ordeal_history::check::{Consistency, Pipeline};
 use ordeal_history::formats::Input;
 
 #[global_allocator]
@@ -39,7 +39,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         pipeline.consistency_models = vec![promise.to_string().parse()?];
         let checked = pipeline.run(&|_| {})?;
         let check_s = started.elapsed().as_secs_f64();
-        assert!(matches!(&checked, Checked::Other(it) if it.verdict == Verdict::Valid), "{checked:?}");
+        assert_eq!(checked.analysis.verdict, Verdict::Valid, "{checked:?}");
 
         let (mib, ratio) = (file.as_file().metadata()?.len() >> 20, check_s / md5sum_s);
         println!("| `{model}` | {mib} MiB | {md5sum_s:.2} s | {check_s:.2} s | {ratio:.1} |");

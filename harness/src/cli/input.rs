@@ -10,7 +10,7 @@ use anyhow::anyhow;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use ordeal_history::check::isolation::ConsistencyModel;
-use ordeal_history::check::{Analysis, CheckError, Checked, Consistency, Pipeline, Strictness};
+use ordeal_history::check::{Analysis, CheckError, Checked, Consistency, Observations, Pipeline, Strictness};
 use ordeal_history::display::{printable, shell_word};
 use ordeal_history::formats::{Columns, Format, Input, Order, Origins, is_report};
 use ordeal_history::models::ModelKind;
@@ -20,8 +20,8 @@ use ordeal_output::progress::{Screen, say};
 use ordeal_report::listing::FileListing;
 use ordeal_results::artifacts::jepsen::JepsenTest;
 use ordeal_results::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
+use ordeal_results::verdict::histories;
 use ordeal_results::verdict::histories::RunHistory;
-use ordeal_results::verdict::{Observations, histories};
 use ordeal_system::external::FILE_NAME;
 use ordeal_workload::own_check::{Objects, OwnHistory};
 
@@ -316,8 +316,8 @@ impl HistoryArgs {
             && !(has_anomalies && self.consistency_models.is_empty())
         {
             for at in 1..all.len() {
-                if let Some(Ok(Checked::Other(analysis))) = all[at].pipeline()?.map(|it| it.run(&|_| {}))
-                    && analysis.verdict == Verdict::Invalid
+                if let Some(Ok(checked)) = all[at].pipeline()?.map(|it| it.run(&|_| {}))
+                    && checked.analysis.verdict == Verdict::Invalid
                 {
                     return Ok(all.swap_remove(at));
                 }
@@ -356,7 +356,9 @@ impl Subject {
         self.watchdog.watch(
             || self.check_in_memory(),
             |reason| {
-                interim.violation().iter().for_each(|violation| say(&printable(violation)));
+                if let Some(violation) = interim.violation() {
+                    say(&printable(&format!("{}: {violation}", Verdict::Invalid)));
+                }
                 say(&format!("error: {}: {reason}", printable(name)));
                 std::process::exit(Cause::Undecided.code().into())
             },
@@ -373,22 +375,21 @@ impl Subject {
             analysis
                 .warnings
                 .extend(self.key_guess.map(|guess| format!("{}: {guess}", printable(&self.name))));
-            return Ok(Checked::Other(Box::new(analysis)));
+            return Ok(analysis.into());
         }
         if let Some((history, run)) = self.own.as_ref().zip(self.run.as_ref()) {
-            return Ok(Checked::Other(Box::new(self.check_own(history, run)?)));
+            return Ok(self.check_own(history, run)?.into());
         }
         let screen = Screen::new();
-        let mut checked = self.pipeline.run(&|progress| {
+        let checked = self.pipeline.run(&|progress| {
             screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
         });
         screen.clear();
-        if let Ok(Checked::Keys(imported, ..)) = &mut checked {
-            let mut observed = Observations::default();
-            observed.add(&imported.loaded.history);
-            imported.loaded.warnings.extend(observed.warning());
+        let mut checked = checked.map_err(|error| self.failure(error))?;
+        if let Some(warning) = Observations::of(&checked.history).warning() {
+            checked.analysis.warnings.push(warning.to_owned());
         }
-        checked.map_err(|error| self.failure(error))
+        Ok(checked)
     }
 
     fn check_own(&self, history: &RunHistory, run: &RunDir) -> Result<Analysis, Failure> {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use ordeal_history::Budget;
 use ordeal_history::check::isolation::ConsistencyModel;
-use ordeal_history::check::{Analysis, Checked, Pipeline};
+use ordeal_history::check::{Analysis, Pipeline};
 use ordeal_history::display::{Row, Status, Timeline};
 use ordeal_history::formats::{Format, Input, JsonValue, UntypedOperation};
 use ordeal_history::models::ModelKind;
@@ -165,7 +165,7 @@ impl Recording {
 pub fn check_with_secrets(checker: &dyn Checker, history: &Recording) -> anyhow::Result<Analysis> {
     let history = Recording { has_secrets: true, ..history.clone() };
     let mut analysis = checker.check(&history).map_err(secrets::mask_error)?;
-    for text in analysis.explanation.iter_mut().chain([&mut analysis.sentence]) {
+    for text in analysis.texts_mut() {
         *text = secrets::mask(text).into_owned();
     }
     Ok(analysis)
@@ -175,17 +175,7 @@ impl Checker for ModelKind {
     fn check(&self, history: &Recording) -> anyhow::Result<Analysis> {
         let mut pipeline = Pipeline::new(history.input(), Some(self.clone()))?;
         (pipeline.consistency_models, pipeline.budget) = (history.consistency_models.clone(), history.budget);
-        Ok(match pipeline.run(&|_| {})? {
-            Checked::Other(analysis) => *analysis,
-            Checked::Keys(.., report) => {
-                let mut analysis = Analysis::new(report.verdict, "");
-                analysis.sentence = report.sentence();
-                analysis
-                    .counterexample
-                    .extend(report.anomalies.iter().take(1).flat_map(|it| &it.operations).map(|id| id.0));
-                analysis
-            }
-        })
+        Ok(pipeline.run(&|_| {})?.analysis)
     }
 
     fn model(&self) -> Option<ModelKind> {

@@ -95,7 +95,7 @@ impl OwnCheck {
         } else if counts.ok == 0 && analysis.verdict != Verdict::Invalid {
             analysis = Analysis::new(Verdict::Unknown, "no operation succeeded, so nothing was tested");
         }
-        analysis.sentence = printable(&shortened(&analysis.sentence, SENTENCE_CHARS_MAX));
+        analysis.set_verdict(analysis.verdict, &printable(&shortened(analysis.reason(), SENTENCE_CHARS_MAX)));
         // A checker's violation need not be one of linearizability.
         if analysis.verdict == Verdict::Invalid && matches!(self, OwnCheck::Checker(_)) {
             let (sentence, cited) = (analysis.sentence.clone(), analysis.counterexample.clone());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::isolation::IsolationReport;
-use super::report::{Counts, Verdict};
+use super::report::{Counts, Report, Verdict};
 use super::rules::{SetStatistics, Violation};
 
 /// A verdict with its counterexample. Operation ids are those of [`crate::display::Row`].
@@ -14,6 +14,8 @@ pub struct Analysis {
     pub verdict: Verdict,
     /// The verdict in one line, such as `invalid: …`.
     pub sentence: String,
+    /// The part of the sentence that follows the verdict.
+    pub(super) reason: String,
     /// The number of operations by outcome.
     pub counts: Counts,
     /// The number of objects that were checked independently.
@@ -45,6 +47,7 @@ impl Analysis {
         Analysis {
             verdict,
             sentence: format!("{verdict}: {reason}"),
+            reason: reason.to_owned(),
             counts: Counts::default(),
             keys: 1,
             counterexample: Vec::new(),
@@ -57,5 +60,37 @@ impl Analysis {
             set: None,
             elapsed_ms: 0,
         }
+    }
+
+    /// Returns the reason that was given with the verdict.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        &self.reason
+    }
+
+    /// Replaces the verdict and its reason, and with them the sentence.
+    pub fn set_verdict(&mut self, verdict: Verdict, reason: &str) {
+        self.verdict = verdict;
+        self.sentence = format!("{verdict}: {reason}");
+        reason.clone_into(&mut self.reason);
+    }
+
+    /// Returns the texts that state and explain the verdict, for a caller that must mask them.
+    pub fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        [&mut self.sentence, &mut self.reason].into_iter().chain(&mut self.explanation)
+    }
+}
+
+impl From<&Report> for Analysis {
+    /// Summarizes a check of keys. The counterexample is that of its first anomaly.
+    fn from(report: &Report) -> Analysis {
+        let mut analysis = Analysis::new(report.verdict, &report.reason());
+        analysis.counts = report.counts;
+        analysis.keys = report.keys.len();
+        analysis.elapsed_ms = report.elapsed_ms;
+        if let Some(first) = report.anomalies.first() {
+            analysis.counterexample.extend(first.operations.iter().map(|id| id.0));
+        }
+        analysis
     }
 }

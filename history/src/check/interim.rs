@@ -14,16 +14,16 @@ pub struct Interim {
 }
 
 impl Interim {
-    /// Returns a sentence such as `invalid: …`, once a violation is proven.
+    /// Returns the reason why the history is invalid, once that is proven.
     #[must_use]
     pub fn violation(&self) -> Option<String> {
         self.violation.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Records the sentence of an invalid verdict. Later ones replace it, because they explain more.
-    pub fn note(&self, verdict: Verdict, sentence: impl FnOnce() -> String) {
+    /// Records the reason for an invalid verdict. Later ones replace it, because they explain more.
+    pub(super) fn note(&self, verdict: Verdict, reason: impl FnOnce() -> String) {
         if verdict == Verdict::Invalid {
-            self.set(Some(sentence()));
+            self.set(Some(reason()));
         }
     }
 
@@ -43,10 +43,10 @@ impl Interim {
     }
 
     pub(super) fn note_analysis(&self, analysis: &Analysis) {
-        self.note(analysis.verdict, || analysis.sentence.clone());
+        self.note(analysis.verdict, || analysis.reason.clone());
     }
 
-    pub(super) fn set(&self, sentence: Option<String>) {
-        *self.violation.lock().unwrap_or_else(PoisonError::into_inner) = sentence;
+    pub(super) fn set(&self, reason: Option<String>) {
+        *self.violation.lock().unwrap_or_else(PoisonError::into_inner) = reason;
     }
 }

@@ -19,6 +19,7 @@ pub mod isolation;
 pub mod objects;
 mod observed;
 pub mod online;
+mod parts;
 mod pipeline;
 mod problem;
 mod program_order;
@@ -45,6 +46,8 @@ pub use analysis::Analysis;
 pub use consistency::Consistency;
 pub use explain::proof::Proof;
 pub use interim::Interim;
+pub use observed::Observations;
+pub use parts::{CheckedParts, PartProgress};
 pub use pipeline::{CheckError, Checked, Pipeline};
 pub use promises::check_durability;
 pub use rules::{SetStatistics, Strictness, Violation};
@@ -267,8 +270,7 @@ impl<'a> Checker<'a> {
                 let (found, steps) = found.unwrap_or_else(|panic| (Found::GaveUp(panicked(&*panic)), 0));
                 if found.is_violation() {
                     self.violated_at.get_or_init(Instant::now);
-                    self.interim
-                        .set(Some(format!("invalid: the history of {} is not linearizable", key.name)));
+                    self.interim.set(Some(format!("the history of {} is not linearizable", key.name)));
                 }
                 key.found = found;
                 key.steps += steps;

@@ -13,6 +13,37 @@ use crate::operation::{Answer, Call, Claim, Operation};
 /// The reason for the verdict on such a history.
 pub(super) const NOTHING_OBSERVED: &str = "no operation observed a value, so nothing was tested";
 
+/// Tracks whether any result could have exposed a violation. A history may be added in parts.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Observations {
+    /// Whether any operation has a known outcome.
+    is_known: bool,
+    /// Whether any result reveals the state of a key.
+    reveals_state: bool,
+}
+
+impl Observations {
+    /// Returns those of a whole history.
+    #[must_use]
+    pub fn of(history: &History) -> Observations {
+        let mut observations = Observations::default();
+        observations.add(history);
+        observations
+    }
+
+    /// Returns a warning if operations have completed, but a valid verdict would be vacuous.
+    #[must_use]
+    pub fn warning(self) -> Option<&'static str> {
+        if self.is_known && !self.reveals_state { Some(NOTHING_OBSERVED) } else { None }
+    }
+
+    /// Adds a part of a history.
+    pub(super) fn add(&mut self, history: &History) {
+        self.is_known |= history.operations.iter().any(|operation| !operation.is_open());
+        self.reveals_state = self.reveals_state || in_history(history);
+    }
+}
+
 /// Whether any reply reveals the state of a key.
 pub(super) fn in_history(history: &History) -> bool {
     history.operations.iter().any(reveals_state)
@@ -39,8 +70,8 @@ impl Analysis {
     /// Turns a valid verdict into an unknown one.
     pub(super) fn mark_unknown(&mut self, reason: &str) {
         if self.verdict == Verdict::Valid {
-            (self.verdict, self.sentence, self.isolation) =
-                (Verdict::Unknown, format!("unknown: {reason}"), None);
+            self.set_verdict(Verdict::Unknown, reason);
+            self.isolation = None;
         }
     }
 }
@@ -65,5 +96,41 @@ fn reveals_state(operation: &Operation) -> bool {
             !txn.compares.is_empty() || ret.results.iter().any(|result| *result != OpResult::Created(None))
         }
         (Some(answer), _) => *answer != Answer::Done,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ClientId, OpId, Outcome};
+
+    fn warning(calls: &[(Call, Outcome)]) -> Option<&'static str> {
+        let operation = |(id, (call, outcome)): (u64, &(Call, Outcome))| Operation {
+            id: OpId(id),
+            client: ClientId(1),
+            key: "k".into(),
+            call: call.clone(),
+            invoked_ns: 2 * id,
+            returned: Some((2 * id + 1, outcome.clone())),
+            node: None,
+        };
+        let mut observed = Observations::default();
+        for call in (0..).zip(calls) {
+            observed.add(&History { operations: vec![operation(call)] });
+        }
+        observed.warning()
+    }
+
+    #[test]
+    fn a_history_without_observations_gives_a_warning() {
+        let done = |claim| (Call::Write("a".into()), Outcome::Ok(Answer::Done, claim));
+        let read = (Call::Read, Outcome::Ok(Answer::Value(None), Claim::default()));
+        let unknown = (Call::Read, Outcome::Unknown("timeout".to_owned()));
+        let expected = "no operation observed a value, so nothing was tested";
+        assert_eq!(warning(&[done(Claim::default()), unknown.clone()]), Some(expected));
+        assert_eq!(warning(&[done(Claim::default()), read]), None);
+        let created = Claim::created(Some("1.5".parse().expect("a version")), None);
+        assert_eq!(warning(&[done(created)]), None, "versions can contradict each other");
+        assert_eq!(warning(&[unknown]), None, "the verdict is unknown anyway");
     }
 }

@@ -1,5 +1,6 @@
 //! The path from a file to a verdict, for every model: format, operations, checker, counterexample,
-//! explanation.
+//! explanation. Runs, crash tests and `ordeal check` all come here, and no other code chooses among the built-in
+//! checkers.
 //!
 //! Two rules apply at its end. If the reader had to leave out anything that could change the verdict, or if
 //! nothing was observed, `valid` becomes `unknown`.
@@ -16,7 +17,8 @@ use super::report::{Report, Verdict};
 use super::{Analysis, Budget, Consistency, Interim, Progress, Strictness, rules, transactions};
 use crate::cold_sort::ColdSort;
 use crate::display::{self, Excerpts, Status, moment, printable, shell_word};
-use crate::formats::{Caveats, FormatError, Imported, Input};
+use crate::formats::jsonl::Loaded;
+use crate::formats::{Caveats, FaultNote, FormatError, Imported, Input};
 use crate::history::History;
 use crate::models::ModelKind;
 use crate::operation::{Answer, Call, ClientId, OpId, Operation, Value};
@@ -53,11 +55,37 @@ pub struct Pipeline {
 
 /// The result of a [`Pipeline`].
 #[derive(Debug)]
-pub enum Checked {
-    /// The result of checking a key-value model for linearizability, which names anomalies key by key.
-    Keys(Box<Imported>, Caveats, Report),
-    /// The result for any other model or promise.
-    Other(Box<Analysis>),
+#[non_exhaustive]
+pub struct Checked {
+    /// The verdict, its reason and the warnings, for every model.
+    pub analysis: Analysis,
+    /// The verdict and the anomalies of each key, if the keys were checked for linearizability.
+    pub report: Option<Report>,
+    /// The operations. [`Pipeline::run`] keeps them, the faults and the caveats only if there is a report.
+    pub history: History,
+    /// The faults that the file records.
+    pub faults: Vec<FaultNote>,
+    /// The differences between the file and the operations.
+    pub caveats: Caveats,
+}
+
+impl From<Analysis> for Checked {
+    fn from(analysis: Analysis) -> Checked {
+        Checked {
+            analysis,
+            report: None,
+            history: History::default(),
+            faults: Vec::new(),
+            caveats: Caveats::default(),
+        }
+    }
+}
+
+impl From<Report> for Checked {
+    fn from(report: Report) -> Checked {
+        let analysis = Analysis::from(&report);
+        Checked { report: Some(report), ..analysis.into() }
+    }
 }
 
 /// The reason why a [`Pipeline`] has no verdict.
@@ -137,11 +165,31 @@ impl Pipeline {
         }
         if !self.model.is_key_value() {
             let pipeline = Pipeline { model: self.checked_model()?, ..self.clone() };
-            return Ok(Checked::Other(Box::new(pipeline.analyze()?)));
+            return Ok(pipeline.analyze()?.into());
         }
         let started = Instant::now();
         let (imported, caveats) = self.load()?;
-        self.after(started).check_keys(imported, caveats, progress)
+        self.after(started).check_file_of_keys(imported, caveats, progress)
+    }
+
+    /// Checks a history that Ordeal has recorded in its own format, and keeps its operations.
+    ///
+    /// The rules for the files of others are left out. All keys started absent, so there is no hint at an initial
+    /// value, and reading does not count against the budget. The caller decides what a lack of
+    /// [`Observations`](super::Observations) means: a run has then tested nothing, but a crash may well precede the
+    /// first write.
+    ///
+    /// # Errors
+    /// See [`CheckError`].
+    pub fn run_recorded(&self, progress: &(dyn Fn(Progress) + Sync)) -> Result<Checked, CheckError> {
+        let (Imported { loaded, faults, .. }, caveats) = self.input.load()?;
+        let mut checked = if self.model.is_transactional() {
+            transactions::check_recorded(&loaded.history, &caveats, self)?.into()
+        } else {
+            self.check_keys(&loaded.history, &caveats, progress)?
+        };
+        checked.analysis.warnings.extend(loaded.warnings);
+        Ok(Checked { history: loaded.history, faults, caveats, ..checked })
     }
 
     /// Whether a promise may order the operations of a client where it does not keep real time.
@@ -156,43 +204,59 @@ impl Pipeline {
         Pipeline { budget: Budget { time, ..self.budget }, ..self.clone() }
     }
 
+    /// Chooses the checker of a key-value history, and runs it.
     fn check_keys(
         &self,
-        mut imported: Imported,
-        caveats: Caveats,
+        history: &History,
+        caveats: &Caveats,
         progress: &(dyn Fn(Progress) + Sync),
     ) -> Result<Checked, CheckError> {
-        let history = &imported.loaded.history;
         if caveats.omitted.is_empty()
-            && let Some(analysis) = transactions::check_lists(history, &caveats, self)
+            && let Some(analysis) = transactions::check_lists(history, caveats, self)
             && (analysis.verdict != Verdict::Unknown || !self.is_strict())
         {
             self.refuse_durable_transactions()?;
-            return Ok(Checked::Other(Box::new(Analysis { warnings: imported.loaded.warnings, ..analysis })));
+            return Ok(Analysis { warnings: Vec::new(), ..analysis }.into());
         }
         self.refuse_isolation_levels()?;
         if let Some(promise) = self.weaker_promise() {
-            let mut analysis = self.check_promise(promise, history, &caveats);
+            let analysis = self.check_promise(promise, history, caveats);
             self.interim.note_analysis(&analysis);
-            if analysis.verdict == Verdict::Invalid {
-                analysis.warnings.extend(self.initial_hint(unwritten_value(history, &analysis)));
-            }
-            analysis.warnings.splice(..0, imported.loaded.warnings);
-            return Ok(Checked::Other(Box::new(analysis)));
+            return Ok(analysis.into());
         }
         let mut report =
             super::check_noting(history, &self.budget, progress, self.interim.stop_flag(), &self.interim);
         caveats.apply(history, &mut report);
-        self.interim.note(report.verdict, || report.sentence());
-        if !observed::in_history(history) {
+        self.interim.note(report.verdict, || report.reason());
+        Ok(report.into())
+    }
+
+    /// Checks a key-value history, requires that it observed something, and adds the hints about its file.
+    fn check_file_of_keys(
+        &self,
+        imported: Imported,
+        caveats: Caveats,
+        progress: &(dyn Fn(Progress) + Sync),
+    ) -> Result<Checked, CheckError> {
+        let Imported { loaded: Loaded { history, mut warnings, .. }, faults, .. } = imported;
+        let Checked { mut analysis, report, .. } = self.check_keys(&history, &caveats, progress)?;
+        let Some(mut report) = report else {
+            if analysis.verdict == Verdict::Invalid {
+                analysis.warnings.extend(self.initial_hint(unwritten_value(&history, &analysis)));
+            }
+            analysis.warnings.splice(..0, warnings);
+            return Ok(analysis.into());
+        };
+        if !observed::in_history(&history) {
             report.mark_unknown(NOTHING_OBSERVED);
         }
         if report.verdict == Verdict::Invalid {
-            imported.loaded.warnings.extend(self.initial_hint(initial_candidates(history, &report)));
+            warnings.extend(self.initial_hint(initial_candidates(&history, &report)));
         } else if self.strictness == Strictness::Maelstrom {
-            imported.loaded.warnings.extend(self.strict_warning(history.clone()));
+            warnings.extend(self.strict_warning(history.clone()));
         }
-        Ok(Checked::Keys(Box::new(imported), caveats, report))
+        let analysis = Analysis { warnings, ..Analysis::from(&report) };
+        Ok(Checked { analysis, report: Some(report), history, faults, caveats })
     }
 
     /// Reads the selected keys of a key-value history.
@@ -244,10 +308,7 @@ impl Pipeline {
     }
 
     /// Verifies that a key-value model has this call.
-    ///
-    /// # Errors
-    /// [`CheckError::Mismatch`].
-    pub fn require_call(&self, op: OpId, call: &Call) -> Result<(), CheckError> {
+    pub(super) fn require_call(&self, op: OpId, call: &Call) -> Result<(), CheckError> {
         if self.model.allows(call) || (self.input.initial.is_some() && matches!(call, Call::Write(_))) {
             return Ok(());
         }
@@ -469,7 +530,7 @@ fn unwritten_value(history: &History, analysis: &Analysis) -> Vec<String> {
 
 impl Caveats {
     /// Turns the report on a history into one on its file.
-    pub fn apply(&self, history: &History, report: &mut Report) {
+    pub(super) fn apply(&self, history: &History, report: &mut Report) {
         let incompleteness = self.incompleteness();
         for key in &mut report.keys {
             let initial_writes = usize::from(self.has_initial_writes);

@@ -230,28 +230,34 @@ impl Report {
     /// Returns a one-sentence summary.
     #[must_use]
     pub fn sentence(&self) -> String {
+        format!("{}: {}", self.verdict, self.reason())
+    }
+
+    /// Returns the reason for the verdict in one line.
+    #[must_use]
+    pub fn reason(&self) -> String {
         let Counts { operations, .. } = self.counts;
         let keys = self.keys.len();
         match self.verdict {
             Verdict::Valid => {
                 let subject = format!("{} on {}", counted(operations, "operation"), counted(keys, "key"));
-                format!("valid: {subject} {} linearizable", is_or_are(operations))
+                format!("{subject} {} linearizable", is_or_are(operations))
             }
             Verdict::Invalid => {
                 let first = self.anomalies.first().map_or("no reason given", |anomaly| &anomaly.sentence);
                 match self.anomalies.len() {
-                    0 | 1 => format!("invalid: {first}"),
-                    several => format!("invalid: {first} (and {} more)", several - 1),
+                    0 | 1 => first.to_owned(),
+                    several => format!("{first} (and {} more)", several - 1),
                 }
             }
-            Verdict::Unknown if keys == 0 => "unknown: the history has no operations".to_owned(),
+            Verdict::Unknown if keys == 0 => "the history has no operations".to_owned(),
             Verdict::Unknown => {
                 let undecided: Vec<&KeyReport> =
                     self.keys.iter().filter(|key| key.verdict == Verdict::Unknown).collect();
                 let note = undecided.first().and_then(|key| key.note.as_deref()).unwrap_or("no reason given");
                 let (count, keys) = (undecided.len(), counted(keys, "key"));
                 let first = if count == 1 { "" } else { ", the first" };
-                format!("unknown: {count} of {keys} {} undecided{first} because {note}", is_or_are(count))
+                format!("{count} of {keys} {} undecided{first} because {note}", is_or_are(count))
             }
         }
     }

@@ -53,6 +53,15 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<Strin
     ))
 }
 
+/// Checks the transactions of a history that Ordeal has recorded.
+pub(super) fn check_recorded(
+    history: &History,
+    caveats: &Caveats,
+    pipeline: &Pipeline,
+) -> Result<Analysis, InputError> {
+    check_isolation(&of_history(history, caveats, pipeline)?, pipeline)
+}
+
 /// Decides a key-value history that consists of list-append transactions, which are too hard for the search.
 pub(super) fn check_lists(history: &History, caveats: &Caveats, pipeline: &Pipeline) -> Option<Analysis> {
     let mut has_append = false;
@@ -110,6 +119,7 @@ fn check_isolation(txns: &Transactions, pipeline: &Pipeline) -> Result<Analysis,
     (analysis.counts, analysis.keys) = (report.counts, report.keys);
     analysis.counterexample =
         report.anomalies.iter().take(1).flat_map(|anomaly| &anomaly.transactions).map(|txn| txn.id).collect();
+    analysis.elapsed_ms = report.elapsed_ms;
     analysis.isolation = Some(report);
     Ok(analysis)
 }

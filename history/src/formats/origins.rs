@@ -166,7 +166,6 @@ fn number(line: &Line, has_indices: bool) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::Checked;
 
     fn pipeline(dir: &tempfile::TempDir, text: &str) -> Pipeline {
         let path = dir.path().join("history.edn");
@@ -216,8 +215,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut pipeline = pipeline(&dir, HISTORY);
         pipeline.input.initial = Some("0".to_owned());
-        let Checked::Keys(imported, ..) = pipeline.run(&|_| {}).unwrap() else { panic!("it has keys") };
-        let read = imported.loaded.history.operations.iter().find(|op| op.client.0 == 1).unwrap();
+        let history = pipeline.run(&|_| {}).unwrap().history;
+        let read = history.operations.iter().find(|op| op.client.0 == 1).unwrap();
         assert_eq!(Origins::read(&pipeline, u64::MAX).unwrap().describe(read.id.0).unwrap(), ":index 12→13");
     }
 }

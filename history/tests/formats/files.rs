@@ -1,8 +1,8 @@
 //! Checks histories that are given as the texts of their files.
 
 use ordeal_history::Verdict;
+use ordeal_history::check::Pipeline;
 use ordeal_history::check::isolation::ConsistencyModel;
-use ordeal_history::check::{Checked, Pipeline};
 use ordeal_history::formats::Input;
 use tempfile::TempDir;
 
@@ -46,10 +46,7 @@ impl Files {
         pipeline
             .consistency_models
             .extend(self.promise.map(|promise| promise.parse::<ConsistencyModel>().expect("a promise")));
-        Ok(match pipeline.run(&|_| {}).map_err(|error| error.to_string())? {
-            Checked::Keys(_, _, report) => report.verdict,
-            Checked::Other(analysis) => analysis.verdict,
-        })
+        Ok(pipeline.run(&|_| {}).map_err(|error| error.to_string())?.analysis.verdict)
     }
 
     #[track_caller]

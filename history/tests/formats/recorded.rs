@@ -1,6 +1,6 @@
 //! Histories as Jepsen and Maelstrom record them, those that observe nothing, and the promises in their files.
 
-use ordeal_history::check::{Analysis, Checked, Pipeline};
+use ordeal_history::check::{Analysis, Pipeline};
 use ordeal_history::formats::Input;
 
 /// Expands `f argument [> result]; …` into consecutive operations, each of process 0 unless it starts with a
@@ -39,10 +39,7 @@ fn check(options: &str, script: &str) -> Result<Analysis, String> {
             None => pipeline.consistency_models.push(word.parse().expect("a consistency model")),
         }
     }
-    Ok(match pipeline.run(&|_| {}).map_err(|error| error.to_string())? {
-        Checked::Keys(_, _, report) => Analysis::new(report.verdict, &report.sentence()),
-        Checked::Other(analysis) => *analysis,
-    })
+    Ok(pipeline.run(&|_| {}).map_err(|error| error.to_string())?.analysis)
 }
 
 /// Each case has options, a script, and the kind of the first violation, the verdict or `error`.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ordeal_history::Verdict::{self, Invalid, Unknown, Valid};
-use ordeal_history::check::{Checked, Pipeline};
+use ordeal_history::check::Pipeline;
 use ordeal_history::formats::{Conversion, Format, Input};
 
 /// Expands `[process] f argument [> result]; …` into consecutive operations. A result of `?` is an `:info`.
@@ -45,12 +45,8 @@ fn pipeline(path: &Path, options: &str) -> Pipeline {
 fn outcome(content: &str, options: &str) -> Result<(Verdict, String), String> {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, content).expect("a file");
-    Ok(match pipeline(file.path(), options).run(&|_| {}).map_err(|error| error.to_string())? {
-        Checked::Keys(imported, _, report) => {
-            (report.verdict, report.sentence() + &imported.loaded.warnings.concat())
-        }
-        Checked::Other(analysis) => (analysis.verdict, analysis.sentence + &analysis.warnings.concat()),
-    })
+    let analysis = pipeline(file.path(), options).run(&|_| {}).map_err(|error| error.to_string())?.analysis;
+    Ok((analysis.verdict, analysis.sentence + &analysis.warnings.concat()))
 }
 
 #[track_caller]

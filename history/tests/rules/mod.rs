@@ -11,7 +11,7 @@ mod watch_oracle;
 
 use std::io::Write;
 
-use ordeal_history::check::{Analysis, CheckError, Checked, Pipeline};
+use ordeal_history::check::{Analysis, CheckError, Pipeline};
 use ordeal_history::formats::Input;
 
 /// Checks JSON lines. `model` is a name, optionally followed by a promise.
@@ -27,10 +27,9 @@ fn try_check(
     let mut pipeline = Pipeline::new(Input::new(file.path(), None), model)?;
     pipeline.consistency_models = words.map(|name| name.parse().unwrap()).collect();
     configure(&mut pipeline);
-    match pipeline.run(&|_| {})? {
-        Checked::Other(analysis) => Ok(*analysis),
-        Checked::Keys(..) => panic!("not a key-value model"),
-    }
+    let checked = pipeline.run(&|_| {})?;
+    assert!(checked.report.is_none(), "the model is one of keys");
+    Ok(checked.analysis)
 }
 
 fn check(model: &str, lines: &str) -> Analysis {

@@ -5,7 +5,7 @@ use maud::Html;
 use ordeal_history::check::{Analysis, Checked, Pipeline};
 use ordeal_history::display::{Row, Status, Timeline};
 use ordeal_history::formats::{FaultNote, Origins};
-use ordeal_history::{Counts, History, Loaded, Report, Verdict};
+use ordeal_history::{Counts, Report, Verdict};
 use ordeal_plan::seconds;
 use ordeal_results::artifacts::RunVerdict;
 use ordeal_results::verdict;
@@ -23,36 +23,14 @@ use crate::table::Context;
 use crate::timeline::TimelineData;
 use crate::warnings::Warnings;
 
-/// A checked key-value history from a file.
-struct CheckedHistory<'a> {
-    /// The name of the file.
-    pub name: &'a str,
-    /// The history.
-    pub history: &'a History,
-    /// The result of the check.
-    pub report: &'a Report,
-    /// Warnings about the file.
-    pub warnings: &'a [String],
-    /// The faults that the file records.
-    pub notes: &'a [FaultNote],
-}
-
 /// Returns the report of a history file of any model, with the place of each operation in the file.
 pub fn file_page(name: &str, pipeline: &Pipeline, checked: &Checked) -> anyhow::Result<String> {
     let origins = Origins::read(pipeline, u64::MAX)?;
-    Ok(match checked {
-        Checked::Keys(imported, _, report) => {
-            let Loaded { history, warnings, .. } = &imported.loaded;
-            key_value_page(
-                &CheckedHistory { name, history, report, warnings, notes: &imported.faults },
-                origins,
-            )
-        }
-        Checked::Other(analysis) => {
-            let file = FileListing::read(pipeline, &analysis.counterexample)?;
-            model_page(name, analysis, file.operations.entries(), &file.faults, origins)
-        }
-    })
+    if let Some(report) = &checked.report {
+        return Ok(key_value_page(name, checked, report, origins));
+    }
+    let file = FileListing::read(pipeline, &checked.analysis.counterexample)?;
+    Ok(model_page(name, &checked.analysis, file.operations.entries(), &file.faults, origins))
 }
 
 /// Returns the page of a history file that its model refused with `error`.
@@ -80,21 +58,21 @@ fn count_outcomes(rows: &[Row]) -> Counts {
 }
 
 /// Returns the page of a file that was checked for linearizability key by key.
-fn key_value_page(of: &CheckedHistory<'_>, origins: Origins) -> String {
-    let &CheckedHistory { name, history, report, .. } = of;
+fn key_value_page(name: &str, checked: &Checked, report: &Report, origins: Origins) -> String {
+    let Checked { analysis, history, faults, .. } = checked;
     let verdict = run_verdict(report.verdict, report.counts.known());
     let (anomalies, _) = verdict::workload::ranked(report, history, &[], None);
     let sentence = match (verdict, anomalies.first()) {
         (RunVerdict::NotLinearizable, Some(first)) => first.sentence.clone(),
         (RunVerdict::NotJudged, _) => "The history has no completed operations.".to_owned(),
-        _ => full_stop(&report.sentence()),
+        _ => full_stop(&analysis.sentence),
     };
     let summary = file_summary(name, report.counts, report.elapsed_ms);
-    let context = Context { bands: Band::of_notes(of.notes), origins, ..Context::default() };
+    let context = Context { bands: Band::of_notes(faults), origins, ..Context::default() };
     let timeline_data = TimelineData { context, ..key_value_timeline(history, report, &anomalies) };
     let guarantees = guarantees(history, report, &anomalies, report.anomalies.len());
     let explorer = Explorer {
-        warnings: Warnings::of_file(of.warnings),
+        warnings: Warnings::of_file(&analysis.warnings),
         details: pane("guarantees", "Guarantees", &guarantees),
         ..Explorer::default()
     };
@@ -102,7 +80,7 @@ fn key_value_page(of: &CheckedHistory<'_>, origins: Origins) -> String {
         .page(name, &[summary, drawings(timeline_data, None, explorer)])
 }
 
-/// Returns the page of a file whose result is an [`Analysis`]. It has no table of weaker guarantees.
+/// Returns the page of a file of any other model or promise. It has no table of weaker guarantees.
 fn model_page(
     name: &str,
     analysis: &Analysis,

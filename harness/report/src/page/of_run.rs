@@ -146,7 +146,7 @@ impl DrawnHistory {
         }
         let all = histories::of_run(&result.dir, &Budget::default()).unwrap_or_default();
         let Some(deciding) = all.get(position) else { return DrawnHistory::default() };
-        let isolation = verdict::workload::isolation(deciding, &of.history);
+        let isolation = verdict::workload::isolation(deciding);
 
         // The run's own key-value history is already loaded in full.
         if position == 0 && (!of.report.keys.is_empty() || is_key_value(deciding)) {

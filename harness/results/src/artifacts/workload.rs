@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use ordeal_history::Verdict;
+use ordeal_history::check::Analysis;
 use serde::{Deserialize, Serialize};
 
 /// The version of `workload.json`.
@@ -82,6 +84,20 @@ impl KeptPromise {
 impl OwnResult {
     pub fn reason(&self) -> &str {
         self.symptom.as_deref().unwrap_or(self.sentence.trim_start_matches("invalid: "))
+    }
+
+    /// Decodes the answer. The file has the reason only as a part of the sentence, after the verdict.
+    pub(crate) fn into_analysis(self) -> Analysis {
+        let verdict = match self.valid {
+            Some(true) => Verdict::Valid,
+            Some(false) => Verdict::Invalid,
+            None => Verdict::Unknown,
+        };
+        let reason = self.sentence.strip_prefix(&format!("{verdict}: ")).unwrap_or(&self.sentence);
+        let mut analysis = Analysis::new(verdict, reason);
+        analysis.counterexample = self.counterexample;
+        analysis.explanation = self.explanation;
+        analysis
     }
 }
 

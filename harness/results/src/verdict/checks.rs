@@ -1,33 +1,31 @@
 //! Evaluates the checks of a run that follow from its files. The driver has spoken for those that need the cluster.
 
 use ordeal_history::Verdict;
+use ordeal_history::check::Observations;
 use ordeal_history::display::{counted, printable};
 use ordeal_output::checks::{Check, Checks};
 use ordeal_output::exit::Cause;
 use ordeal_system::external::commands::Kind;
 
 use super::require::Required;
-use super::untested::Observations;
 use super::workload::RunCheck;
 use crate::artifacts::{CommandCounts, Coverage};
 
 /// The reason for a system that never replied.
 pub(super) const NO_COMPLETED_OPERATIONS: &str = "no operation has a known outcome";
 
-/// `evidence` is the sentence of a valid history. One that `broke_off` may lack the part with a violation.
+/// `evidence` is the reason why a history is valid. One that `broke_off` may lack the part with a violation.
 pub(super) fn of_histories(checks: &mut Checks, check: &RunCheck, evidence: &str, broke_off: bool) {
-    let report = &check.checked.report;
-    let mut observed = Observations::default();
-    observed.add(&check.checked.history);
+    let report = &check.report;
     checks.expect(Check::History);
     match report.verdict {
         Verdict::Invalid => {}
-        Verdict::Unknown => checks.miss(Check::History, check.headline.trim_start_matches("unknown: ")),
+        Verdict::Unknown => checks.miss(Check::History, &check.reason),
         Verdict::Valid if report.counts.known() == 0 => checks.miss(Check::History, NO_COMPLETED_OPERATIONS),
         Verdict::Valid if broke_off => {}
-        Verdict::Valid => match observed.warning() {
+        Verdict::Valid => match Observations::of(&check.history).warning() {
             Some(reason) => checks.miss(Check::History, reason),
-            None => checks.hold(Check::History, evidence.trim_start_matches("valid: ")),
+            None => checks.hold(Check::History, evidence),
         },
     }
     for problem in check.problems.iter().filter(|problem| problem.cause == Cause::Undecided) {

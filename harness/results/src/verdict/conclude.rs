@@ -11,7 +11,6 @@ use ordeal_plan::{FaultKind, Plan, has_episodes};
 
 use super::availability::{RequestLog, split};
 use super::checks::NO_COMPLETED_OPERATIONS;
-use super::history_check::HistoryCheck;
 use super::metrics::{Metrics, metrics, window};
 use super::requests::requests;
 use super::require::{Required, check_requirements};
@@ -129,9 +128,8 @@ pub fn conclude(
     if !facts.broke_off {
         problems.extend(check.problems.iter().cloned());
     }
-    let checked = &check.checked;
-    let run_metrics = metrics(&checked.history, window(&events, &checked.history));
-    let unavailability = unavailability(&plan, &events, &*requests(dir, &checked.history)?);
+    let run_metrics = metrics(&check.history, window(&events, &check.history));
+    let unavailability = unavailability(&plan, &events, &*requests(dir, &check.history)?);
     let kinds = LoggedKinds::in_events(&events);
     let required =
         check_requirements(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default(), &kinds);
@@ -151,13 +149,13 @@ pub fn conclude(
     let mut summary = summarize(dir, &plan, facts, verdict, &check, &events, &run_metrics);
     summary.sentence = sentence(verdict, &check, conclusion.problems.first());
     // If set-up failed, warnings about faults that never happened would only be noise.
-    if !checked.history.operations.is_empty() || !has(&conclusion.problems, Cause::SetUp) {
-        summary.warnings = run_warnings(checked, &events, &summary.faults, &kinds);
+    if !check.history.operations.is_empty() || !has(&conclusion.problems, Cause::SetUp) {
+        summary.warnings = run_warnings(&check, &events, &summary.faults, &kinds);
     }
     summary.warnings.splice(..0, warnings.iter().map(Warning::sentence));
     summary.availability = unavailability.map(Availability::of);
     if summary.availability.as_ref().is_some_and(|availability| availability.faults_count > 0)
-        && let Some(split) = split::of_run(dir, &checked.history, &events, plan.settings.shards)
+        && let Some(split) = split::of_run(dir, &check.history, &events, plan.settings.shards)
     {
         // Without the file, only the metrics of all operations are shown.
         let _ = dir.write_split_availability(&split);
@@ -170,7 +168,7 @@ pub fn conclude(
         let _ = dir.write_diagnosis(&diagnosis);
         result.diagnosis = Some(diagnosis);
     }
-    let HistoryCheck { history, report, .. } = check.checked;
+    let RunCheck { history, report, .. } = check;
     let saved_files = stop::saved_files(dir);
     let packets = relevant_packets(dir, &result.summary, &events);
     Ok(Concluded { result, plan, history, events, metrics: run_metrics, report, saved_files, packets })
@@ -184,8 +182,7 @@ pub fn conclude(
 pub fn reload(mut result: RunResult) -> anyhow::Result<Concluded> {
     let dir = &result.dir.clone();
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
-    let HistoryCheck { history, report, .. } =
-        check_run(dir, &[], &Budget::default(), false, &|_| {})?.checked;
+    let RunCheck { history, report, .. } = check_run(dir, &[], &Budget::default(), false, &|_| {})?;
     let run_metrics = metrics(&history, window(&events, &history));
     result.summary.availability =
         unavailability(&plan, &events, &*requests(dir, &history)?).map(Availability::of);
@@ -206,7 +203,7 @@ pub fn reload(mut result: RunResult) -> anyhow::Result<Concluded> {
 fn evaluate(facts: &mut RunFacts, check: &RunCheck, required: &Required) -> Checks {
     let mut all = std::mem::take(&mut facts.checks);
     let coverage = &facts.coverage;
-    let evidence = counting_completed(&check.headline, &check.checked.report);
+    let evidence = counting_completed(&check.reason, &check.report);
     checks::of_histories(&mut all, check, &evidence, facts.broke_off);
     checks::of_assertions(&mut all, coverage);
     if let Some(commands) = &coverage.commands {
@@ -218,7 +215,7 @@ fn evaluate(facts: &mut RunFacts, check: &RunCheck, required: &Required) -> Chec
 
 /// After a violation that needs no fault, notes the strongest promise that the history keeps.
 fn add_kept_promise(dir: &RunDir, check: &mut RunCheck, spans: &[FaultSpan], budget: &Budget) {
-    if check.checked.report.verdict == Verdict::Invalid
+    if check.report.verdict == Verdict::Invalid
         && kept_promise::needs_no_fault(dir, &check.anomalies, spans)
         && let Some(result) = check.record.as_mut().and_then(|record| record.result.as_mut())
     {
@@ -249,7 +246,7 @@ fn has(problems: &[Problem], cause: Cause) -> bool {
 
 /// Returns the verdict on the history, given the problems that were found outside it.
 fn verdict(facts: &RunFacts, check: &RunCheck, problems: &[Problem]) -> RunVerdict {
-    let report = &check.checked.report;
+    let report = &check.report;
     match words::run_verdict(report.verdict, report.counts.known()) {
         RunVerdict::NotLinearizable => RunVerdict::NotLinearizable,
         // An invariant that the nodes violated is as conclusive as an anomaly in the history.
@@ -262,14 +259,14 @@ fn verdict(facts: &RunFacts, check: &RunCheck, problems: &[Problem]) -> RunVerdi
 
 fn sentence(verdict: RunVerdict, check: &RunCheck, first: Option<&Problem>) -> String {
     match (verdict, first) {
-        (RunVerdict::NotLinearizable, _) if !check.anomalies.is_empty() => check.headline.clone(),
+        (RunVerdict::NotLinearizable, _) if !check.anomalies.is_empty() => check.headline(),
         (RunVerdict::Unsafe, Some(first)) if first.output.len() == 1 => words::full_stop(&first.headline()),
         (RunVerdict::Unsafe | RunVerdict::NotJudged, Some(first)) => words::full_stop(&first.text),
         (RunVerdict::NotJudged, None) => words::full_stop(NO_COMPLETED_OPERATIONS),
         (RunVerdict::Valid, _) => {
-            words::full_stop(&counting_completed(&check.headline, &check.checked.report))
+            words::full_stop(&check.headline_with(&counting_completed(&check.reason, &check.report)))
         }
-        _ => words::full_stop(&check.headline),
+        _ => words::full_stop(&check.headline()),
     }
 }
 
@@ -283,7 +280,6 @@ fn summarize(
     events: &[Event],
     metrics: &Metrics,
 ) -> Summary {
-    let checked = &check.checked;
     Summary {
         version: SUMMARY_VERSION,
         run: dir.name(),
@@ -309,8 +305,8 @@ fn summarize(
         availability: None,
         stopped: stop::stop_of(events).cloned(),
         recovery_ms: facts.stats.recovery_ms,
-        check_ms: checked.report.elapsed_ms,
-        anomalies_count: checked.report.anomalies.len().max(check.anomalies.len()),
+        check_ms: check.report.elapsed_ms,
+        anomalies_count: check.report.anomalies.len().max(check.anomalies.len()),
         anomalies: check.anomalies.clone(),
         warnings: Vec::new(),
         faults: fault_counts(plan, events, &spans(events)),
@@ -329,24 +325,25 @@ fn counting_completed(sentence: &str, report: &Report) -> String {
 
 /// Returns the warnings that accompany the verdict.
 fn run_warnings(
-    checked: &HistoryCheck,
+    check: &RunCheck,
     events: &[Event],
     faults: &[FaultCount],
     kinds: &LoggedKinds,
 ) -> Vec<String> {
-    let mut run_warnings = [&checked.warnings[..], &stop::warnings(events)].concat();
+    let mut run_warnings = [&check.warnings[..], &stop::warnings(events)].concat();
     run_warnings.extend(faults.iter().filter_map(|count| no_effect_warning(count, kinds)));
     run_warnings
 }
 
 /// The checker's verdict is the headline, so it precedes the other problems with its exit code.
 fn add_problems_of_history(problems: &mut Vec<Problem>, check: &RunCheck, events: &[Event]) {
-    let RunCheck { checked: HistoryCheck { report, .. }, headline, anomalies, record, .. } = check;
+    let RunCheck { report, anomalies, record, .. } = check;
+    let headline = check.headline();
     match report.verdict {
         Verdict::Valid => {}
         Verdict::Invalid => {
             let effect = check.impact.as_ref().and_then(diagnosis::effect);
-            problems.insert(0, anomaly_problem(headline, anomalies.first(), effect, record.as_ref()));
+            problems.insert(0, anomaly_problem(&headline, anomalies.first(), effect, record.as_ref()));
         }
         Verdict::Unknown => problems.insert(0, Problem::new(ProblemKind::Undecided, headline)),
     }

@@ -96,7 +96,7 @@ pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Dia
             let from_ns = began_ns.saturating_sub(BEFORE_FAILURE_NS);
             let mut diagnosis =
                 Diagnosis { version: DIAGNOSIS_VERSION, from_ns, until_ns, ..Diagnosis::default() };
-            let operations = check.map_or(&[][..], |check| &check.checked.history.operations);
+            let operations = check.map_or(&[][..], |check| &check.history.operations);
             let faults = spans(&dir.read_events().unwrap_or_default());
             diagnosis.suspects_ns = super::node_failure::suspects_ns(result, &diagnosis, operations, &faults);
             add_context(&mut diagnosis, dir, &Subject::of_problems(problems, dir));

@@ -3,10 +3,10 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use anyhow::{Context, anyhow, bail};
-use ordeal_history::check::{Analysis, Consistency, Pipeline, Strictness};
+use ordeal_history::check::{Analysis, Checked, Consistency, Pipeline, Strictness};
 use ordeal_history::display::{Row, printable, shortened};
 use ordeal_history::models::ModelKind;
-use ordeal_history::{Budget, Counts, Verdict};
+use ordeal_history::{Budget, Counts, Progress, Verdict};
 use ordeal_system::Capabilities;
 use ordeal_system::op::Completion;
 use ordeal_workload::check_with_secrets;
@@ -121,6 +121,14 @@ impl RunHistory {
         Ok(Some(pipeline))
     }
 
+    /// Runs that check. The result has the operations if they are key-value calls, or if it has a report.
+    pub(super) fn check(&self, progress: &(dyn Fn(Progress) + Sync)) -> anyhow::Result<Option<Checked>> {
+        let Some(pipeline) = self.pipeline()? else { return Ok(None) };
+        let checked =
+            if self.record.key_value { pipeline.run_recorded(progress)? } else { pipeline.run(progress)? };
+        Ok(Some(checked))
+    }
+
     /// Reads the operations as text.
     pub fn rows(&self) -> anyhow::Result<Vec<Row>> {
         self.rows_citing(&[])
@@ -181,14 +189,10 @@ impl RunHistory {
 
     /// Returns the result of the workload's own checker as an analysis, which is unknown if there is none.
     pub fn own_analysis(&self, result: Option<OwnResult>) -> anyhow::Result<Analysis> {
-        let mut analysis = Analysis::new(Verdict::Unknown, "the workload's checker gave no verdict");
-        if let Some(result) = result {
-            analysis.verdict = result
-                .valid
-                .map_or(Verdict::Unknown, |it| if it { Verdict::Valid } else { Verdict::Invalid });
-            (analysis.sentence, analysis.explanation) = (result.sentence, result.explanation);
-            analysis.counterexample = result.counterexample;
-        }
+        let mut analysis = match result {
+            Some(result) => result.into_analysis(),
+            None => Analysis::new(Verdict::Unknown, "the workload's checker gave no verdict"),
+        };
         let operations = self.recording.operations()?;
         let count =
             |test: fn(&Completion) -> bool| operations.iter().filter(|it| test(&it.completion)).count();

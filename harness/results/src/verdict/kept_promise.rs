@@ -5,7 +5,6 @@
 
 use std::time::{Duration, Instant};
 
-use ordeal_history::check::Checked;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::{Budget, Verdict};
 use ordeal_system::Capabilities;
@@ -80,11 +79,7 @@ fn check(history: &RunHistory, model: ConsistencyModel, deadline: Instant) -> Ve
     let Ok(Some(mut pipeline)) = history.pipeline() else { return Verdict::Unknown };
     pipeline.consistency_models = vec![model];
     pipeline.budget.time = time_left.min(CHECK_TIME_MAX);
-    match pipeline.run(&|_| {}) {
-        Ok(Checked::Keys(.., report)) => report.verdict,
-        Ok(Checked::Other(analysis)) => analysis.verdict,
-        Err(_) => Verdict::Unknown,
-    }
+    pipeline.run(&|_| {}).map_or(Verdict::Unknown, |checked| checked.analysis.verdict)
 }
 
 #[cfg(test)]

@@ -9,8 +9,7 @@ use ordeal_history::check::Analysis;
 pub(crate) type KindCounts = BTreeMap<String, usize>;
 
 /// Counts the anomalies of a check of linearizability.
-#[must_use]
-pub fn counts_of_report(report: &Report) -> KindCounts {
+pub(super) fn counts_of_report(report: &Report) -> KindCounts {
     tally(report.anomalies.iter().map(|anomaly| (anomaly.kind.words(), 1)))
 }
 

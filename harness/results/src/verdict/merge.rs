@@ -3,12 +3,14 @@
 //! The merged result is identical to that of a single check. Only the operations that anomalies name are kept
 //! in memory.
 
+use ordeal_history::check::Analysis;
 use ordeal_history::{Certificate, Guarantees, History, Operation, Report, Tally};
 
 use super::availability::RequestLog;
 use super::check::anomalies;
 use super::failing::{Failing, failing, with_proofs};
 use super::impact::Impact;
+use super::kind_counts::{KindCounts, counts_of_report};
 use super::workload::ranked;
 use crate::artifacts::{AnomalyRecord, FaultSpan};
 
@@ -21,52 +23,51 @@ pub struct PartialCheck {
     /// The counterexamples of each part's first anomalies.
     failing: Vec<Failing>,
     tally: Tally,
-    /// The input of the availability metrics, collected only if `shards` is set.
-    asks: RequestLog,
-    shards: Option<u32>,
-    final_from_ns: Option<u64>,
+    /// The input of the availability metrics.
+    requests: RequestLog,
     /// The effect of the gravest anomaly of each part.
     impacts: Vec<Impact>,
 }
 
 /// The result for the whole history.
 pub struct MergedCheck {
-    /// The checker's report, without the linearizations of valid keys.
-    pub report: Report,
+    /// The verdict, with the most significant anomaly as its reason.
+    pub analysis: Analysis,
     /// The anomalies, the most significant first.
     pub anomalies: Vec<AnomalyRecord>,
+    /// The number of all anomalies by kind.
+    pub counts: KindCounts,
+    /// The effect of the gravest anomaly.
+    pub impact: Option<Impact>,
     /// The counterexample of each anomaly.
     pub failing: Vec<Failing>,
     /// The weaker consistency guarantees.
-    pub promises: Guarantees,
+    pub guarantees: Guarantees,
     /// The input of the availability metrics. Empty unless the history belongs to a run.
-    pub asks: RequestLog,
+    pub requests: RequestLog,
 }
 
 impl PartialCheck {
-    /// Creates an empty result. Given the number of shards of a run, it also collects availability data.
+    /// Returns the result of one part. Given the number of `shards` of a run, it also collects availability data.
+    /// `final_from_ns` is the time at which the final reads began, if the history has any.
     #[must_use]
-    pub fn of_run(shards: Option<u32>) -> PartialCheck {
-        PartialCheck { shards, ..PartialCheck::default() }
-    }
-
-    /// Sets the time at which the final reads began, if the history has any.
-    #[must_use]
-    pub fn with_final_reads(self, final_from_ns: Option<u64>) -> PartialCheck {
-        PartialCheck { final_from_ns, ..self }
-    }
-
-    /// Adds a part. Each part must be added only once.
-    pub fn add(&mut self, history: &History, mut report: Report, spans: &[FaultSpan]) {
-        if let Some(shards) = self.shards {
-            self.asks.add(history, shards);
+    pub fn of(
+        history: &History,
+        mut report: Report,
+        spans: &[FaultSpan],
+        shards: Option<u32>,
+        final_from_ns: Option<u64>,
+    ) -> PartialCheck {
+        let mut part = PartialCheck::default();
+        if let Some(shards) = shards {
+            part.requests.add(history, shards);
         }
         let named = report.anomalies.iter().flat_map(|anomaly| &anomaly.operations);
-        self.named.extend(named.filter_map(|&op| history.operation(op)).cloned());
+        part.named.extend(named.filter_map(|&op| history.operation(op)).cloned());
         let (proven, impact) = std::thread::scope(|scope| {
-            scope.spawn(|| self.tally.add(history, &report));
+            scope.spawn(|| part.tally.add(history, &report));
             // The anomalies that get a proof in the merged result are among those that get one in their part.
-            let (ranked, impact) = ranked(&report, history, spans, self.final_from_ns);
+            let (ranked, impact) = ranked(&report, history, spans, final_from_ns);
             // The gravest one is rewritten only if it also leads the merged result, so both of its forms need a proof.
             let mut proven = failing(&anomalies(&report, history, spans), &report, history);
             if let Some(lead) = ranked.first() {
@@ -80,14 +81,15 @@ impl PartialCheck {
             }
             (proven, impact)
         });
-        self.impacts.extend(impact);
-        self.failing.extend(proven.into_iter().filter(|failing| !failing.core.is_empty()));
+        part.impacts.extend(impact);
+        part.failing.extend(proven.into_iter().filter(|failing| !failing.core.is_empty()));
         for key in &mut report.keys {
             if let Certificate::Order(_) = key.certificate {
                 key.certificate = Certificate::None;
             }
         }
-        self.reports.push(report);
+        part.reports.push(report);
+        part
     }
 
     /// Adds the parts of another result.
@@ -97,24 +99,12 @@ impl PartialCheck {
         self.failing.extend(other.failing);
         self.impacts.extend(other.impacts);
         self.tally.join(other.tally);
-        self.asks.join(other.asks);
-    }
-
-    /// Returns the number of undecided keys.
-    #[must_use]
-    pub fn undecided(&self) -> usize {
-        let keys = self.reports.iter().flat_map(|report| &report.keys);
-        keys.filter(|key| key.verdict == ordeal_history::Verdict::Unknown).count()
+        self.requests.join(other.requests);
     }
 
     /// Merges the parts.
     #[must_use]
-    pub fn finish(self, spans: &[FaultSpan]) -> MergedCheck {
-        self.finish_with_impact(spans).0
-    }
-
-    /// Merges the parts, and also returns the effect of the gravest anomaly.
-    pub fn finish_with_impact(mut self, spans: &[FaultSpan]) -> (MergedCheck, Option<Impact>) {
+    pub fn finish(mut self, spans: &[FaultSpan]) -> MergedCheck {
         let report = Report::of_parts(self.reports);
         self.named.sort_by_key(|operation| operation.id);
         self.named.dedup_by_key(|operation| operation.id);
@@ -131,6 +121,13 @@ impl PartialCheck {
                 .cloned()
         });
         let guarantees = self.tally.finish(&named, &report);
-        (MergedCheck { report, anomalies, failing, promises: guarantees, asks: self.asks }, impact)
+        let mut analysis = Analysis::from(&report);
+        // The same headline as at the end of the run.
+        if let Some(first) = anomalies.first() {
+            analysis.set_verdict(report.verdict, &first.sentence);
+            analysis.counterexample.clone_from(&first.operations);
+        }
+        let counts = counts_of_report(&report);
+        MergedCheck { analysis, anomalies, counts, impact, failing, guarantees, requests: self.requests }
     }
 }

@@ -11,6 +11,5 @@ use crate::artifacts::{RunDir, spans};
 pub fn shows_bug(dir: &RunDir, budget: &Budget) -> anyhow::Result<bool> {
     let check = check_run(dir, &spans(&dir.read_events()?), budget, true, &|_| {})?;
     let is_bug = |cause| matches!(cause, Cause::NotLinearizable | Cause::Cluster);
-    Ok(check.checked.report.verdict == Verdict::Invalid
-        || check.problems.iter().any(|problem| is_bug(problem.cause)))
+    Ok(check.report.verdict == Verdict::Invalid || check.problems.iter().any(|problem| is_bug(problem.cause)))
 }

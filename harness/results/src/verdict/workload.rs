@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use ordeal_history::check::isolation::{self, IsolationReport, Transactions};
-use ordeal_history::check::{Analysis, Checked, Consistency, SetStatistics, Violation};
+use ordeal_history::check::isolation::IsolationReport;
+use ordeal_history::check::{Analysis, Checked, SetStatistics, Violation};
 use ordeal_history::display::{Row, Status, printable};
 use ordeal_history::formats::{Format, load};
-use ordeal_history::models::ModelKind;
 use ordeal_history::{
     Answer, Budget, Call, Claim, ClientId, History, OpId, Operation, Outcome, Progress, Report, Verdict,
 };
@@ -17,7 +16,6 @@ use ordeal_output::problem::{Problem, ProblemKind};
 use super::check::{anomalies, faults_around, full_stop, named_record};
 use super::fault_context::FaultContext;
 use super::histories::{self, RunHistory};
-use super::history_check::{HistoryCheck, check_history};
 use super::impact::{Impact, faults_of_transactions};
 use super::kind_counts::{KindCounts, counts_of_analysis, counts_of_report};
 use super::object_trace::{self, ObjectTrace};
@@ -30,14 +28,17 @@ const SIDE_OPERATIONS_MIN: usize = 200;
 
 /// The result of checking the histories of a run.
 pub(super) struct RunCheck {
-    /// The history of the run's own workload, with the verdict of all.
-    pub(super) checked: HistoryCheck,
+    /// The history of the run's own workload.
+    pub(super) history: History,
+    /// The report on that history, with the verdict of all. It lists keys only after a check of linearizability.
+    pub(super) report: Report,
+    pub(super) warnings: Vec<String>,
     pub(super) anomalies: Vec<AnomalyRecord>,
     /// The effect of the first anomaly, and the number of all by kind.
     pub(super) impact: Option<Impact>,
     pub(super) counts: KindCounts,
-    /// Describes the first anomaly, or else states the verdict.
-    pub(super) headline: String,
+    /// Describes the first anomaly, or else gives the reason for the verdict.
+    pub(super) reason: String,
     pub(super) keys: usize,
     /// Reasons for a failure besides the checker's verdict.
     pub(super) problems: Vec<Problem>,
@@ -106,16 +107,16 @@ pub fn anomalies_of(analysis: &Analysis, history: &History, spans: &[FaultSpan])
 }
 
 /// Checks the transactions of a run again, for the cycles that a report draws.
-pub fn isolation(history: &RunHistory, operations: &History) -> Option<IsolationReport> {
+pub fn isolation(history: &RunHistory) -> Option<IsolationReport> {
     history.model.as_ref().filter(|model| model.is_transactional())?;
-    analyze(history, Some(operations), &|_| {}).ok()?.isolation
+    history.check(&|_| {}).ok()??.analysis.isolation
 }
 
 /// Checks a history without faults. Returns the verdict, the kind of the first anomaly, and a sentence.
 pub fn check_alone(history: &RunHistory) -> anyhow::Result<(Verdict, String, String)> {
     let check = check_one(history, history.check_own().transpose()?, &[], &|_| {})?;
     let kind = check.anomalies.first().map_or("violation", |anomaly| &anomaly.kind).to_owned();
-    Ok((check.checked.report.verdict, kind, check.headline))
+    Ok((check.report.verdict, kind, check.headline()))
 }
 
 /// A workload's own checker is a user's program, and runs only if `runs_own`. Otherwise its stored answer is used.
@@ -140,7 +141,7 @@ pub(super) fn check_run(
     }
     // Commands have a check of their own.
     let has_commands = || dir.read_coverage().is_some_and(|coverage| coverage.commands.is_some());
-    if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value && !has_commands() {
+    if check.report.verdict == Verdict::Valid && !all[0].record.key_value && !has_commands() {
         // A system that refuses every request of some kind would otherwise pass. A queue that pops has no `ack`.
         let description = all[0].recording.never_succeeded(&["ack"])?;
         check.problems.extend(
@@ -148,7 +149,7 @@ pub(super) fn check_run(
         );
     }
     if rules.reads_every_node {
-        check.checked.warnings.extend(unread_nodes(dir, &check.checked.history)?);
+        check.warnings.extend(unread_nodes(dir, &check.history)?);
     }
     for (at, history) in all.iter().enumerate().skip(1).filter(|(_, it)| !it.recording.is_empty()) {
         check.merge(at, &history.record.workload, check_one(history, None, spans, progress)?);
@@ -158,42 +159,63 @@ pub(super) fn check_run(
 }
 
 impl RunCheck {
-    fn new(checked: HistoryCheck, anomalies: Vec<AnomalyRecord>, headline: String, keys: usize) -> RunCheck {
-        let (impact, counts, problems, error, needs_whole_run, set, results, record, result) =
-            Default::default();
+    /// Returns the first anomaly, or else the verdict with its reason.
+    pub(super) fn headline(&self) -> String {
+        self.headline_with(&self.reason)
+    }
+
+    /// Like [`RunCheck::headline`], with another wording of the reason.
+    pub(super) fn headline_with(&self, reason: &str) -> String {
+        if self.anomalies.is_empty() {
+            format!("{}: {reason}", self.report.verdict)
+        } else {
+            reason.to_owned()
+        }
+    }
+
+    fn new(analysis: Analysis, history: History, anomalies: Vec<AnomalyRecord>) -> RunCheck {
+        let reason = match (anomalies.first(), &analysis.isolation) {
+            (Some(first), Some(report)) => format!("{} {}", full_stop(&report.summary()), first.sentence),
+            (Some(first), None) => first.sentence.clone(),
+            (None, _) => analysis.reason().to_owned(),
+        };
+        let Analysis { verdict, counts, elapsed_ms, keys, warnings, permitted, set, .. } = analysis;
+        let permitted = permitted.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect();
         RunCheck {
-            checked,
+            history,
+            report: Report { verdict, counts, keys: Vec::new(), anomalies: Vec::new(), elapsed_ms },
+            warnings,
             anomalies,
-            impact,
-            counts,
-            headline,
+            impact: None,
+            counts: KindCounts::new(),
+            reason,
             keys,
-            problems,
+            problems: Vec::new(),
             valid_sides: Vec::new(),
             undecided_sides: Vec::new(),
-            error,
-            needs_whole_run,
+            error: None,
+            needs_whole_run: false,
             set,
-            results,
-            record,
-            result,
+            results: None,
+            record: None,
+            result: CheckRecord { permitted, ..CheckRecord::default() },
         }
     }
 
     /// Adds the result of a workload that ran beside the run's own.
     fn merge(&mut self, at: usize, name: &str, other: RunCheck) {
+        let headline = format!("{name} workload: {}", other.headline());
         self.result.completed.extend(other.result.completed);
         for (kind, count) in other.result.permitted {
             *self.result.permitted.entry(kind).or_default() += count;
         }
-        let headline = format!("{name} workload: {}", other.headline);
-        match (other.checked.report.verdict, self.checked.report.verdict) {
+        match (other.report.verdict, self.report.verdict) {
             (Verdict::Valid, _) => self.valid_sides.push(name.to_owned()),
             // The user has not asked for this workload, so too little of it only means that the run tried less.
-            (Verdict::Unknown, _) if other.checked.report.counts.ok < SIDE_OPERATIONS_MIN => {
-                self.checked.warnings.push(headline);
+            (Verdict::Unknown, _) if other.report.counts.ok < SIDE_OPERATIONS_MIN => {
+                self.warnings.push(headline);
             }
-            (Verdict::Unknown, _) => self.undecided_sides.push(headline.replacen("unknown: ", "", 1)),
+            (Verdict::Unknown, _) => self.undecided_sides.push(format!("{name} workload: {}", other.reason)),
             (Verdict::Invalid, Verdict::Invalid) => {
                 let effect = other.impact.as_ref().and_then(super::diagnosis::effect);
                 self.problems.push(match other.anomalies.first() {
@@ -202,7 +224,7 @@ impl RunCheck {
                 });
             }
             (Verdict::Invalid, _) => {
-                (self.checked.report.verdict, self.anomalies, self.headline) =
+                (self.report.verdict, self.anomalies, self.reason) =
                     (Verdict::Invalid, other.anomalies, headline);
                 (self.impact, self.counts) = (other.impact, other.counts);
                 (self.result.history, self.result.linearizability) = (at, false);
@@ -211,89 +233,51 @@ impl RunCheck {
     }
 }
 
+/// Runs the pipeline on a history with a built-in model. Any other is that of `jobs`, or has the answer `own`.
 fn check_one(
     history: &RunHistory,
     own: Option<OwnResult>,
     spans: &[FaultSpan],
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<RunCheck> {
-    let pipeline = history.pipeline()?;
-    let is_linearizable = |it: &ordeal_history::check::Pipeline| {
-        it.model.is_key_value() && it.consistency().is_none_or(|it| it == Consistency::Linearizable)
-    };
-    let loaded =
-        history.record.key_value.then(|| load(&history.recording.path, Some(Format::Ordeal))).transpose()?;
-    let mut check = match (loaded.map(|it| it.loaded), &pipeline) {
-        (Some(loaded), Some(pipeline)) if is_linearizable(pipeline) => {
-            let checked = check_history(loaded.history, loaded.warnings, &pipeline.budget, progress);
-            let mut check = of_keys(checked, spans, pipeline.final_from_ns);
-            let lasting = check.impact.iter().flat_map(|impact| &impact.lasting);
-            check.checked.warnings.extend(lasting.map(|it| format!("{}: {}", it.kind, it.sentence)));
-            check
+    let mut check = if let Some(checked) = history.check(progress)? {
+        of_checked(checked, history, spans)?
+    } else if history.recording.is_empty() {
+        of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans, None)
+    } else if let Some(jobs) = history.check_jobs()? {
+        let mut check = of_analysis(jobs.analysis.clone(), outline(&history.rows()?), spans, None);
+        if let Some(impact) = &mut check.impact {
+            jobs.locate(impact);
         }
-        (Some(loaded), _) => {
-            let mut analysis = analyze(history, Some(&loaded.history), progress)?;
-            analysis.warnings.retain(|warning| !loaded.warnings.contains(warning));
-            analysis.warnings.extend(loaded.warnings);
-            of_analysis(analysis, loaded.history, spans, pipeline.as_ref().and_then(|it| it.final_from_ns))
-        }
-        (None, Some(pipeline)) => match pipeline.run(progress)? {
-            Checked::Keys(imported, _, report) => of_keys(
-                HistoryCheck { history: imported.loaded.history, report, warnings: imported.loaded.warnings },
-                spans,
-                pipeline.final_from_ns,
-            ),
-            Checked::Other(analysis) => of_objects(*analysis, history, spans)?,
-        },
-        (None, None) if history.recording.is_empty() => {
-            of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans, None)
-        }
-        (None, None) => match history.check_jobs()? {
-            Some(jobs) => {
-                let mut check = of_analysis(jobs.analysis.clone(), outline(&history.rows()?), spans, None);
-                check.impact.iter_mut().for_each(|impact| jobs.locate(impact));
-                check
-            }
-            None => of_own_checker(history, own, spans)?,
-        },
+        check
+    } else {
+        of_own_checker(history, own, spans)?
     };
     check.needs_whole_run = !history.record.key_value;
-    check.result.completed.insert(history.record.workload.clone(), check.checked.report.counts.ok);
+    check.result.completed.insert(history.record.workload.clone(), check.report.counts.ok);
     Ok(check)
 }
 
-/// Checks a history with a built-in model that is not plain linearizability of keys.
-fn analyze(
-    history: &RunHistory,
-    operations: Option<&History>,
-    progress: &(dyn Fn(Progress) + Sync),
-) -> anyhow::Result<Analysis> {
-    let recording = &history.recording;
-    if let Some(operations) =
-        operations.filter(|_| history.record.key_value && history.model == Some(ModelKind::ListAppend))
-    {
-        let transactions =
-            Transactions::with_final_reads(operations, |it| it.invoked_ns >= history.final_from_ns)?;
-        let report = isolation::check(&transactions, &recording.consistency_models, &recording.budget)?;
-        let mut analysis = Analysis::new(report.verdict, "");
-        (analysis.sentence, analysis.counts, analysis.keys) = (report.sentence(), report.counts, report.keys);
-        (analysis.elapsed_ms, analysis.isolation) = (report.elapsed_ms, Some(report));
-        return Ok(analysis);
-    }
-    Ok(match history.pipeline()?.map(|pipeline| pipeline.run(progress)).transpose()? {
-        Some(Checked::Other(analysis)) => *analysis,
-        Some(Checked::Keys(.., report)) => Analysis::new(report.verdict, &report.sentence()),
-        None => Analysis::new(Verdict::Valid, "no operations"),
-    })
-}
-
-fn of_keys(checked: HistoryCheck, spans: &[FaultSpan], final_from_ns: Option<u64>) -> RunCheck {
-    let (anomalies, impact) = ranked(&checked.report, &checked.history, spans, final_from_ns);
-    let headline = anomalies.first().map_or_else(|| checked.report.sentence(), |it| it.sentence.clone());
-    let (keys, counts) = (checked.report.keys.len(), counts_of_report(&checked.report));
-    let mut check = RunCheck::new(checked, anomalies, headline, keys);
+/// Relates the result of the pipeline to the faults of the run.
+fn of_checked(checked: Checked, history: &RunHistory, spans: &[FaultSpan]) -> anyhow::Result<RunCheck> {
+    let Checked { analysis, report, history: operations, .. } = checked;
+    let final_from_ns = Some(history.final_from_ns);
+    let Some(report) = report else {
+        if history.record.key_value {
+            return Ok(of_analysis(analysis, operations, spans, final_from_ns));
+        }
+        return of_objects(analysis, history, spans);
+    };
+    let (anomalies, impact) = ranked(&report, &operations, spans, final_from_ns);
+    let counts = counts_of_report(&report);
+    let mut check = RunCheck::new(analysis, operations, anomalies);
     check.result.linearizability = true;
-    RunCheck { impact, counts, ..check }
+    if history.record.key_value
+        && let Some(impact) = &impact
+    {
+        check.warnings.extend(impact.lasting.iter().map(|it| format!("{}: {}", it.kind, it.sentence)));
+    }
+    Ok(RunCheck { report, impact, counts, ..check })
 }
 
 /// A violation that only final operations show, such as a failed `finally_` command, points to no fault in particular.
@@ -313,7 +297,7 @@ fn of_own_checker(
     if let (Some(anomaly), Some(impact)) = (check.anomalies.first_mut(), &mut check.impact) {
         let faults = FaultContext::of_final_check(spans);
         anomaly.sentence = faults.after(&anomaly.sentence);
-        check.headline.clone_from(&anomaly.sentence);
+        check.reason.clone_from(&anomaly.sentence);
         impact.lead = anomaly.clone();
         impact.fault_starts_ns = faults.starts_ns;
     }
@@ -325,10 +309,10 @@ fn of_objects(analysis: Analysis, history: &RunHistory, spans: &[FaultSpan]) -> 
     let violation = analysis.violations.first().cloned();
     let mut check = of_analysis(analysis, outline(&history.rows()?), spans, None);
     if let (Some(anomaly), Some(impact)) = (check.anomalies.first_mut(), &mut check.impact) {
-        follow_object(impact, violation.as_ref(), history, &check.checked.history, spans);
+        follow_object(impact, violation.as_ref(), history, &check.history, spans);
         if violation.is_some() {
             *anomaly = impact.lead.clone();
-            check.headline.clone_from(&anomaly.sentence);
+            check.reason.clone_from(&anomaly.sentence);
         }
     }
     Ok(check)
@@ -360,18 +344,8 @@ fn of_analysis(
     spans: &[FaultSpan],
     final_from_ns: Option<u64>,
 ) -> RunCheck {
-    let (anomalies, impact, kind_counts) = examine(&analysis, &history, spans, final_from_ns);
-    let Analysis { verdict, counts, elapsed_ms, keys, sentence, warnings, isolation, .. } = analysis;
-    let headline = match (anomalies.first(), &isolation) {
-        (Some(first), Some(report)) => format!("{} {}", full_stop(&report.summary()), first.sentence),
-        (Some(first), None) => first.sentence.clone(),
-        (None, _) => sentence,
-    };
-    let report = Report { verdict, counts, keys: Vec::new(), anomalies: Vec::new(), elapsed_ms };
-    let mut check = RunCheck::new(HistoryCheck { history, report, warnings }, anomalies, headline, keys);
-    check.result.permitted =
-        analysis.permitted.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect();
-    RunCheck { set: analysis.set, impact, counts: kind_counts, ..check }
+    let (anomalies, impact, counts) = examine(&analysis, &history, spans, final_from_ns);
+    RunCheck { impact, counts, ..RunCheck::new(analysis, history, anomalies) }
 }
 
 /// Returns the anomalies of an analysis, the effect of the first, and their number by kind.
@@ -387,8 +361,7 @@ fn examine(
     let violations = analysis.violations.iter().map(|it| (it.kind, &*it.sentence, it.operations.clone()));
     let mut named = Vec::from_iter(violations.chain(cycles));
     if analysis.verdict == Verdict::Invalid && named.is_empty() {
-        let sentence = analysis.sentence.trim_start_matches("invalid: ");
-        named.push(("violation", sentence, analysis.counterexample.clone()));
+        named.push(("violation", analysis.reason(), analysis.counterexample.clone()));
     }
     let first = named.first().cloned();
     let named = named.into_iter().take(Summary::ANOMALIES_MAX);

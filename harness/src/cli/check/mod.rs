@@ -1,49 +1,39 @@
 //! `ordeal check`.
 
 mod anomalies;
+mod file_result;
 mod histories;
 mod origins;
-mod spill;
 #[cfg(test)]
 mod tests;
 mod total;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Instant;
 
 use clap::Args;
-use ordeal_base::units::millis;
-use ordeal_history::check::isolation::IsolationReport;
-use ordeal_history::check::{self, Analysis};
-use ordeal_history::display::printable;
-use ordeal_history::{Counts, Guarantees, Verdict};
-use ordeal_output::checks::{Check, CheckResult, Checks};
+use ordeal_history::check::{Checked, CheckedParts, PartProgress};
+use ordeal_history::formats::Caveats;
+use ordeal_history::{Progress, Verdict};
+use ordeal_output::checks::Checks;
 use ordeal_output::exit::Cause;
-use ordeal_output::problem::{Problem, ProblemKind};
-use ordeal_output::progress::{explain, say};
+use ordeal_output::progress::{Screen, explain, say};
 use ordeal_plan::{KindSet, Options};
-use ordeal_report::diagnosis;
-use ordeal_report::text::availability_by_kind;
 use ordeal_results::artifacts::fault_log::LoggedKinds;
 use ordeal_results::artifacts::require::Requirement;
-use ordeal_results::artifacts::{
-    AnomalyRecord, Availability, Diagnosis, Event, RunDir, RunState, RunVerdict, Store, StoreError,
-    named_diagnosis,
-};
+use ordeal_results::artifacts::{Availability, Event, RunDir, RunState, RunVerdict, Store, StoreError};
 use ordeal_results::verdict::checks::of_requirements;
 use ordeal_results::verdict::diagnosis::diagnose;
-use ordeal_results::verdict::kind_counts::counts_of_report;
 use ordeal_results::verdict::requests::requests as requests_of;
 use ordeal_results::verdict::require::check_requirements;
 use ordeal_results::verdict::workload::{examine_analysis, recorded};
-use ordeal_results::verdict::{
-    Failing, MergedCheck, PartialCheck, RequestLog, describe_guarantees, full_stop, run_verdict,
-};
+use ordeal_results::verdict::{PartialCheck, RequestLog};
 use ordeal_run::spec::check_measurable;
 use serde::Serialize;
 
+pub(super) use self::file_result::permitted;
+use self::file_result::{FileResult, fast_speed};
 use self::histories::Files;
 use self::origins::CitedOrigins;
 use self::total::Total;
@@ -129,60 +119,6 @@ pub struct CheckArgs {
     json: bool,
 }
 
-/// The result for one file, and its line of `--json`.
-#[derive(Serialize)]
-struct Checked {
-    version: u32,
-    file: String,
-    verdict: RunVerdict,
-    exit: u8,
-    checks: Vec<CheckResult>,
-    sentence: String,
-    counts: Counts,
-    keys: usize,
-    anomalies: Vec<AnomalyRecord>,
-    anomalies_count: usize,
-    /// The effect on the data and, for a run, the faults and log lines of that time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    diagnosis: Option<Diagnosis>,
-    /// The counterexamples of a key-value history.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    failing: Vec<Failing>,
-    /// The weaker guarantees and the staleness of a key-value history.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    promises: Option<Guarantees>,
-    /// The counterexample of any other model, in words.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    core: Vec<String>,
-    /// The number of anomalies of each kind that the consistency model allows.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    permitted: BTreeMap<&'static str, usize>,
-    /// The ids of the operations of the counterexample, the culprit first.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    counterexample: Vec<u64>,
-    /// Where a file of another tool has the operations of the first counterexamples.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    origins: Option<CitedOrigins>,
-    /// The anomalies in a history of transactions.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    isolation: Option<IsolationReport>,
-    /// Availability around each fault. Only runs have it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    availability: Option<Availability>,
-    #[serde(skip)]
-    fault_kinds: LoggedKinds,
-    /// The availability requirements that were not met.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    late: Vec<String>,
-    warnings: Vec<String>,
-    check_ms: u64,
-    /// Whether the violations are of a model that does not require linearizability.
-    #[serde(skip)]
-    has_violations: bool,
-    #[serde(skip)]
-    run: Option<RunDir>,
-}
-
 /// A file that could not be checked, as JSON.
 #[derive(Serialize)]
 struct CheckFailure<'a> {
@@ -222,7 +158,7 @@ pub(super) fn execute(args: &CheckArgs) -> CommandResult {
 fn print_result(
     args: &CheckArgs,
     files: &Files<'_>,
-    result: Result<Checked, Failure>,
+    result: Result<FileResult, Failure>,
     total: &mut Total,
 ) -> Result<(), Failure> {
     let Files { first: file, is_alone, .. } = *files;
@@ -263,7 +199,7 @@ fn print_result(
 }
 
 /// Past a limit, this prints what is known of the file, and does not return.
-fn check_within_limits(args: &CheckArgs, files: &Files<'_>, total: &Total) -> Result<Checked, Failure> {
+fn check_within_limits(args: &CheckArgs, files: &Files<'_>, total: &Total) -> Result<FileResult, Failure> {
     let file = files.first;
     let subject = args.history.open_with(file, &files.others, args.history.timeout())?;
     let subject = Subject { runs_checker: true, ..subject };
@@ -275,7 +211,7 @@ fn check_within_limits(args: &CheckArgs, files: &Files<'_>, total: &Total) -> Re
     subject.watchdog.watch(
         || check(args, file, &subject),
         |reason| {
-            let (checked, mut total) = (Checked::cut_short(&subject, &reason, started), total.clone());
+            let (checked, mut total) = (FileResult::cut_short(&subject, &reason, started), total.clone());
             let failure = match print_result(args, files, Ok(checked), &mut total) {
                 Ok(()) if files.is_alone => std::process::exit(total.exit.into()),
                 Ok(()) => resume(&total),
@@ -295,7 +231,7 @@ fn resume(total: &Total) -> Failure {
     set_up_error(anyhow::Error::new(error).context("check the remaining files"))
 }
 
-fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Failure> {
+fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<FileResult, Failure> {
     // Availability and the state of the nodes are properties of the whole run, not of some keys.
     let run = subject.run.as_ref().filter(|_| args.history.key.is_empty());
     let mut stored = run.map(Stored::of).transpose().map_err(input_error)?.flatten();
@@ -307,45 +243,13 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
     }
     require(&mut stored, &args.require, what)?;
     let shards = stored.as_ref().map(|stored| stored.shards);
-    let mut loaded_caveats = ordeal_history::formats::Caveats::default();
     let is_built_in = subject.own.is_none() && subject.program.is_none();
-    let (mut checked, requests) = if is_built_in && spill::is_large(&subject.pipeline)? {
-        let (partial, warnings, observed) = spill::check(subject, shards)?;
-        let (mut checked, requests) = Checked::from_key_results(subject, partial, warnings);
-        if let Some(reason) = observed.warning().filter(|_| checked.verdict == RunVerdict::Valid) {
-            (checked.verdict, checked.sentence) = (RunVerdict::Unknown, format!("unknown: {reason}"));
-            checked.warnings.push(reason);
-        }
-        (checked, requests)
-    } else {
-        match subject.check_in_memory()? {
-            check::Checked::Keys(imported, caveats, report) => {
-                loaded_caveats = caveats;
-                let mut partial =
-                    PartialCheck::of_run(shards).with_final_reads(subject.pipeline.final_from_ns);
-                partial.add(&imported.loaded.history, report, &subject.spans);
-                // The process is about to end, which frees a million values much faster.
-                if args.what.len() == 1 {
-                    std::mem::forget(imported.loaded.history);
-                }
-                Checked::from_key_results(subject, partial, imported.loaded.warnings)
-            }
-            check::Checked::Other(analysis) => {
-                let mut requests = RequestLog::default();
-                if let Some((run, shards)) = run.zip(shards) {
-                    let (history, _) = recorded(run).map_err(input_error)?;
-                    requests.add(&*requests_of(run, &history).map_err(input_error)?, shards);
-                }
-                let failed = subject.run.as_ref().filter(|_| analysis.verdict == Verdict::Invalid);
-                let examined =
-                    failed.and_then(|run| examine_analysis(run, &subject.pipeline.input.path, &analysis));
-                let diagnosis = examined.map(|(impact, counts)| diagnose(&impact, counts, failed));
-                // The text has the counterexample in words instead.
-                let anomalies = if args.json { anomalies::list(subject, &analysis) } else { Vec::new() };
-                (Checked { anomalies, diagnosis, ..Checked::of(subject, *analysis) }, requests)
-            }
-        }
-    };
+    let Examined { mut checked, requests, caveats } =
+        if is_built_in && subject.pipeline.needs_parts().map_err(|error| subject.failure(error))? {
+            check_in_parts(subject, shards)?
+        } else {
+            check_in_memory(args, subject, shards)?
+        };
     let mut checks = Checks::default();
     if let Some(stored) = stored {
         let faults = requests.of_run(&stored.events);
@@ -361,193 +265,73 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
         && result.summary.verdict == RunVerdict::Unsafe
         && checked.verdict != RunVerdict::NotLinearizable
     {
-        (checked.verdict, checked.sentence) =
-            (result.summary.verdict, format!("{}: {}", result.summary.verdict, result.summary.sentence));
-        checked.isolation = None;
-        checked.diagnosis = run.and_then(RunDir::read_diagnosis);
+        checked.set_verdict(RunVerdict::Unsafe, &result.summary.sentence);
+        checked.diagnosis = result.diagnosis;
     }
     let transactions =
         checked.isolation.iter().flat_map(|report| &report.anomalies).flat_map(|it| &it.transactions);
     let anomalies = checked.anomalies.iter().flat_map(|anomaly| &anomaly.operations);
     let cited = checked.counterexample.iter().chain(anomalies).copied().chain(transactions.map(|txn| txn.id));
-    checked.origins = CitedOrigins::of(subject, &loaded_caveats, cited);
+    checked.origins = CitedOrigins::of(subject, &caveats, cited);
     Ok(checked.concluded(checks))
 }
 
-impl Checked {
-    fn of(subject: &Subject, analysis: Analysis) -> Checked {
-        let verdict = run_verdict(analysis.verdict, analysis.counts.known());
-        let found = analysis.isolation.as_ref().map(|report| report.anomalies.len());
-        Checked {
-            version: 1,
-            file: subject.name.clone(),
-            verdict,
-            exit: Cause::Undecided.code(),
-            checks: Vec::new(),
-            sentence: if verdict == RunVerdict::NotJudged {
-                "unknown: the history has no completed operations".to_owned()
-            } else {
-                analysis.sentence
-            },
-            counts: analysis.counts,
-            keys: analysis.keys,
-            anomalies: Vec::new(),
-            anomalies_count: found
-                .unwrap_or(analysis.violations.len().max((verdict == RunVerdict::NotLinearizable).into())),
-            diagnosis: None,
-            run: subject.run.clone(),
-            failing: Vec::new(),
-            promises: None,
-            core: analysis.explanation,
-            permitted: analysis.permitted,
-            counterexample: analysis.counterexample,
-            origins: None,
-            isolation: analysis.isolation,
-            availability: None,
-            fault_kinds: LoggedKinds::default(),
-            late: Vec::new(),
-            warnings: analysis.warnings,
-            check_ms: analysis.elapsed_ms,
-            has_violations: !analysis.violations.is_empty()
-                || (subject.own.is_some() && verdict == RunVerdict::NotLinearizable),
+/// Only the history of a run has `shards`.
+fn check_in_memory(args: &CheckArgs, subject: &Subject, shards: Option<u32>) -> Result<Examined, Failure> {
+    let Checked { analysis, report, history, caveats, .. } = subject.check_in_memory()?;
+    if let Some(report) = report {
+        let part = PartialCheck::of(&history, report, &subject.spans, shards, subject.pipeline.final_from_ns);
+        if args.what.len() == 1 {
+            // The process is about to end, which frees a million values much faster.
+            std::mem::forget(history);
         }
+        return Ok(Examined { caveats, ..Examined::of_keys(subject, part, analysis.warnings) });
     }
-
-    /// Returns the result of a check that exceeded a limit: the violation found so far, or else unknown.
-    fn cut_short(subject: &Subject, reason: &str, started: Instant) -> Checked {
-        let mut checked = Checked::of(subject, Analysis::new(Verdict::Unknown, reason));
-        (checked.verdict, checked.sentence) = match subject.pipeline.interim.violation() {
-            Some(violation) => {
-                checked
-                    .warnings
-                    .push(format!("{}: the result is incomplete: {reason}", printable(&subject.name)));
-                (checked.has_violations, checked.anomalies_count) = (true, 1);
-                checked.anomalies.push(AnomalyRecord {
-                    kind: "violation".to_owned(),
-                    key: String::new(),
-                    sentence: violation.clone(),
-                    operations: Vec::new(),
-                    at_ns: 0,
-                });
-                (RunVerdict::NotLinearizable, violation)
-            }
-            None => (RunVerdict::Unknown, format!("unknown: {reason}")),
-        };
-        let check_ms = millis(started.elapsed());
-        Checked { keys: 0, check_ms, ..checked }.concluded(Checks::default())
+    let mut requests = RequestLog::default();
+    if let Some((run, shards)) = subject.run.as_ref().zip(shards) {
+        let (history, _) = recorded(run).map_err(input_error)?;
+        requests.add(&*requests_of(run, &history).map_err(input_error)?, shards);
     }
-
-    fn from_key_results(
-        subject: &Subject,
-        partial: PartialCheck,
-        warnings: Vec<String>,
-    ) -> (Checked, RequestLog) {
-        let (MergedCheck { report, anomalies, failing, promises, asks: requests }, impact) =
-            partial.finish_with_impact(&subject.spans);
-        let diagnosis =
-            impact.map(|impact| diagnose(&impact, counts_of_report(&report), subject.run.as_ref()));
-        let mut analysis = Analysis::new(report.verdict, "");
-        // The same headline as at the end of the run.
-        analysis.sentence = anomalies
-            .first()
-            .map_or_else(|| report.sentence(), |first| format!("invalid: {}", first.sentence));
-        analysis.counterexample = anomalies.first().map(|first| first.operations.clone()).unwrap_or_default();
-        (analysis.counts, analysis.keys, analysis.elapsed_ms) =
-            (report.counts, report.keys.len(), report.elapsed_ms);
-        let mut checked = Checked::of(subject, analysis);
-        checked.anomalies_count = report.anomalies.len().max(anomalies.len());
-        (Checked { anomalies, diagnosis, failing, promises: Some(promises), warnings, ..checked }, requests)
+    let mut diagnosis = None;
+    if analysis.verdict == Verdict::Invalid
+        && let Some(run) = &subject.run
+        && let Some((impact, counts)) = examine_analysis(run, &subject.pipeline.input.path, &analysis)
+    {
+        diagnosis = Some(diagnose(&impact, counts, Some(run)));
     }
-
-    /// Adds the check of the history to `checks`, and sets the exit code.
-    fn concluded(mut self, mut checks: Checks) -> Checked {
-        let reason = self.sentence.split_once(": ").map_or(self.sentence.as_str(), |(_, rest)| rest);
-        let mut problems = Vec::new();
-        match self.verdict {
-            RunVerdict::Valid => checks.hold(Check::History, reason),
-            RunVerdict::Unknown | RunVerdict::NotJudged => checks.miss(Check::History, reason),
-            RunVerdict::NotLinearizable => problems.push(Problem::new(ProblemKind::Anomaly, reason)),
-            RunVerdict::Unsafe => problems.push(Problem::new(ProblemKind::Invariant, reason)),
-        }
-        problems.extend(self.late.iter().map(|late| Problem::new(ProblemKind::Availability, late)));
-        let conclusion = checks.conclude(problems);
-        if self.verdict == RunVerdict::Valid && conclusion.exit == Cause::Undecided.code() {
-            self.verdict = RunVerdict::Unknown;
-            self.sentence = format!("unknown: {}", conclusion.problems[0].text);
-            self.isolation = None;
-        }
-        Checked { exit: conclusion.exit, checks: conclusion.checks, ..self }
-    }
-
-    /// The verdict and its sentence.
-    fn line(&self) -> String {
-        let rest = self.sentence.split_once(": ").map_or(self.sentence.as_str(), |(_, rest)| rest);
-        let verdict = match (&self.isolation, self.verdict) {
-            (Some(report), _) => report.verdict.to_string(),
-            (None, _) if self.has_violations => "invalid".to_owned(),
-            (None, verdict) => verdict.to_string(),
-        };
-        let mut sentence = full_stop(rest);
-        // The run's own result knows which words are Ordeal's, and so can name the nodes in them.
-        // Its first sentence identifies the anomaly. An earlier release worded those on the faults differently.
-        if let Some(Ok(RunState::Judged(mut result))) = self.run.as_ref().map(RunDir::state)
-            && result.summary.sentence.split(". ").next() == sentence.split(". ").next()
-        {
-            result.summary.sentence = sentence;
-            sentence = result.named().summary.sentence;
-        }
-        printable(&format!("{verdict}: {sentence}"))
-    }
-
-    /// Returns the anomalies, followed by the verdict.
-    fn text(&self, is_verbose: bool) -> String {
-        // The first is the verdict's own.
-        let mut kinds = BTreeSet::from_iter(self.anomalies.first().map(|first| &first.kind));
-        let printed = self.anomalies.iter().filter(|anomaly| kinds.insert(&anomaly.kind) || is_verbose);
-        let mut details = Vec::from_iter(printed.map(|anomaly| anomaly.sentence.clone()));
-        if is_verbose && (1..self.anomalies_count).contains(&details.len()) {
-            details.push(format!("… and {} more", self.anomalies_count - details.len()));
-        }
-        if let Some(report) = &self.isolation {
-            let text = if is_verbose { format!("{report:#}") } else { report.to_string() };
-            details.extend(text.lines().skip(1).filter(|line| !line.is_empty()).map(str::to_owned));
-        }
-        details.extend((!self.core.is_empty()).then(|| "counterexample:".to_owned()));
-        details.extend(self.core.iter().map(|line| format!("  {line}")));
-        details.extend(self.origins.as_ref().map(|origins| origins.line(self.counterexample.len())));
-        details.extend(permitted(&self.permitted));
-        if self.verdict == RunVerdict::NotLinearizable {
-            details.extend(self.promises.iter().flat_map(describe_guarantees));
-        }
-        let clock =
-            self.run.as_ref().and_then(fast_speed).map(|speed| format!(" (real time, at speed {speed})"));
-        let clock = clock.unwrap_or_default();
-        if let Some(availability) = &self.availability {
-            for line in availability_by_kind(availability, &self.fault_kinds) {
-                details.push(format!("availability: {line}{clock}"));
-            }
-        }
-        let names = self.run.as_ref().map(RunDir::names).unwrap_or_default();
-        let diagnosed = self
-            .diagnosis
-            .iter()
-            .flat_map(|it| diagnosis::rows(&named_diagnosis(&names, it), self.run.as_ref()));
-        details.extend(diagnosed.map(|(label, value)| format!("{label:<12} {value}")));
-        let details = details.iter().map(|line| format!("  {}\n", printable(line)));
-        let late = self.late.iter().map(|late| format!("availability: {late}\n"));
-        details.chain([self.line() + "\n"]).chain(late).collect()
-    }
+    // The text has the counterexample in words instead.
+    let anomalies = if args.json { anomalies::list(subject, &analysis) } else { Vec::new() };
+    let mut checked = FileResult::of(subject, analysis);
+    checked.anomalies = anomalies;
+    checked.diagnosis = diagnosis;
+    Ok(Examined { checked, requests, caveats })
 }
 
-/// Returns the line that counts the anomalies which the consistency model allows, if there are any.
-pub(super) fn permitted(counts: &BTreeMap<&str, usize>) -> Option<String> {
-    let counts: Vec<String> = counts.iter().map(|(kind, count)| format!("{kind} ({count})")).collect();
-    (!counts.is_empty()).then(|| format!("permitted: {}", counts.join(", ")))
-}
-
-/// Returns the speed of a run, unless it is 1.
-fn fast_speed(run: &RunDir) -> Option<u32> {
-    Some(run.read_coverage()?.speed?.factor)
+/// Checks a key-value history that exceeds the memory limit.
+fn check_in_parts(subject: &Subject, shards: Option<u32>) -> Result<Examined, Failure> {
+    let Subject { pipeline, spans, .. } = subject;
+    let screen = Screen::new();
+    let show = |PartProgress { part, parts, progress }| {
+        let Progress { keys_done, keys, .. } = progress;
+        screen.progress(|| format!("checking: part {} of {parts}, {keys_done} of {keys} keys", part + 1));
+    };
+    let checked = pipeline.run_in_parts(&show, |history, report| {
+        PartialCheck::of(history, report, spans, shards, pipeline.final_from_ns)
+    });
+    screen.clear();
+    let CheckedParts { parts, warnings, observations } = checked.map_err(|error| subject.failure(error))?;
+    let mut all = PartialCheck::default();
+    for part in parts {
+        all.join(part);
+    }
+    let mut examined = Examined::of_keys(subject, all, warnings);
+    if examined.checked.verdict == RunVerdict::Valid
+        && let Some(reason) = observations.warning()
+    {
+        examined.checked.set_verdict(RunVerdict::Unknown, reason);
+        examined.checked.warnings.push(reason.to_owned());
+    }
+    Ok(examined)
 }
 
 /// Adds requirements to those stored with the run.
@@ -561,6 +345,27 @@ fn require(stored: &mut Option<Stored>, requirements: &[Requirement], what: &str
     check_measurable(requirements, stored.kinds).map_err(usage_error)?;
     stored.requirements.extend(requirements);
     Ok(())
+}
+
+/// The result for a history, before the rest of its run is taken into account.
+struct Examined {
+    checked: FileResult,
+    /// The input of the availability metrics.
+    requests: RequestLog,
+    /// Those of the loaded history, if it was kept.
+    caveats: Caveats,
+}
+
+impl Examined {
+    fn of_keys(subject: &Subject, parts: PartialCheck, warnings: Vec<String>) -> Examined {
+        let mut merged = parts.finish(&subject.spans);
+        let requests = std::mem::take(&mut merged.requests);
+        Examined {
+            checked: FileResult::of_keys(subject, merged, warnings),
+            requests,
+            caveats: Caveats::default(),
+        }
+    }
 }
 
 /// The stored data from which the availability of a run is computed.

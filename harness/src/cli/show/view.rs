@@ -77,65 +77,61 @@ impl<'a> View<'a> {
     pub(super) fn counterexamples(&self) -> CommandResult {
         let prose = |text: String| if self.args.json { String::new() } else { printable(&text) + "\n" };
         let mut text = String::new();
-        let verdict = match self.subject.check()? {
-            Checked::Keys(imported, caveats, report) => {
-                warn(&imported.loaded.warnings);
-                let history = &imported.loaded.history;
-                let (anomalies, _) =
-                    ranked(&report, history, &self.subject.spans, self.subject.pipeline.final_from_ns);
-                let all = failing(&anomalies, &report, history);
-                let id_max = all.iter().take(FAILING_MAX).flat_map(Failing::all).max();
-                let context = self.context(&imported.faults, id_max, !self.args.json);
-                for one in all.iter().take(FAILING_MAX) {
-                    let rows = failing_rows(one, history, self.value_chars()).into_iter();
-                    let rows = rows.map(|(op, call, result)| key_value_row(op, call, result, &caveats));
-                    text.extend([context.names.in_own_text(&one.sentence), String::new()].map(prose));
-                    text += &self.table(rows, &context, &one.operations, &one.open)?;
-                    text.extend(one.reasons(history).iter().map(|line| prose(format!("  {line}"))));
-                    text.push_str(&prose(String::new()));
-                }
-                match all.len() {
-                    0 => text += &prose(full_stop(&report.sentence())),
-                    1..=FAILING_MAX => {}
-                    count => {
-                        text += &prose(format!(
-                            "… and {} more: run `ordeal check --verbose` on the same history",
-                            count - FAILING_MAX
-                        ));
-                    }
-                }
-                report.verdict
+        let Checked { analysis, report, history, faults, caveats, .. } = self.subject.check()?;
+        warn(&analysis.warnings);
+        if let Some(report) = report {
+            let history = &history;
+            let (anomalies, _) =
+                ranked(&report, history, &self.subject.spans, self.subject.pipeline.final_from_ns);
+            let all = failing(&anomalies, &report, history);
+            let id_max = all.iter().take(FAILING_MAX).flat_map(Failing::all).max();
+            let context = self.context(&faults, id_max, !self.args.json);
+            for one in all.iter().take(FAILING_MAX) {
+                let rows = failing_rows(one, history, self.value_chars()).into_iter();
+                let rows = rows.map(|(op, call, result)| key_value_row(op, call, result, &caveats));
+                text.extend([context.names.in_own_text(&one.sentence), String::new()].map(prose));
+                text += &self.table(rows, &context, &one.operations, &one.open)?;
+                text.extend(one.reasons(history).iter().map(|line| prose(format!("  {line}"))));
+                text.push_str(&prose(String::new()));
             }
-            Checked::Other(analysis) => {
-                warn(&analysis.warnings);
-                text += &prose(full_stop(&analysis.sentence));
-                if let Some(&culprit) = analysis.counterexample.first() {
-                    text += &prose(String::new());
-                    let ids = &analysis.counterexample[..analysis.counterexample.len().min(self.limit())];
-                    let file = self.subject.listing(ids)?;
-                    let context = self.context(&file.faults, ids.iter().copied().max(), !self.args.json);
-                    let rows = self.cited(&file, ids, &analysis);
-                    text += &self.table(rows.into_iter(), &context, &[culprit], &analysis.open)?;
-                    let hidden = analysis.counterexample.len().saturating_sub(self.limit());
-                    text.extend((hidden > 0).then(|| {
-                        prose(format!("… and {}: raise --limit", counted(hidden, "earlier operation")))
-                    }));
+            match all.len() {
+                0 => text += &prose(full_stop(&analysis.sentence)),
+                1..=FAILING_MAX => {}
+                count => {
+                    text += &prose(format!(
+                        "… and {} more: run `ordeal check --verbose` on the same history",
+                        count - FAILING_MAX
+                    ));
                 }
-                // After one line for each operation, the user's own model says what it expected.
-                if self.subject.program.is_some() {
-                    let notes = analysis.explanation.iter().skip(analysis.counterexample.len());
-                    text.extend(notes.map(|note| prose(format!("  {note}"))));
-                }
-                for violation in analysis.violations.iter().skip(1) {
-                    text += &prose(format!("{}: {}", violation.kind, violation.sentence));
-                }
-                text.extend(crate::cli::check::permitted(&analysis.permitted).map(prose));
-                let anomalies = analysis.isolation.map(|report| report.to_string()).unwrap_or_default();
-                text.extend(anomalies.lines().skip(1).map(str::to_owned).map(prose));
-                analysis.verdict
             }
-        };
-        print(&text, if verdict == Verdict::Unknown { Cause::Undecided.code() } else { 0 })
+        } else {
+            text += &prose(full_stop(&analysis.sentence));
+            if let Some(&culprit) = analysis.counterexample.first() {
+                text += &prose(String::new());
+                let ids = &analysis.counterexample[..analysis.counterexample.len().min(self.limit())];
+                let file = self.subject.listing(ids)?;
+                let context = self.context(&file.faults, ids.iter().copied().max(), !self.args.json);
+                let rows = self.cited(&file, ids, &analysis);
+                text += &self.table(rows.into_iter(), &context, &[culprit], &analysis.open)?;
+                let hidden = analysis.counterexample.len().saturating_sub(self.limit());
+                text.extend((hidden > 0).then(|| {
+                    prose(format!("… and {}: raise --limit", counted(hidden, "earlier operation")))
+                }));
+            }
+            // After one line for each operation, the user's own model says what it expected.
+            if self.subject.program.is_some() {
+                let notes = analysis.explanation.iter().skip(analysis.counterexample.len());
+                text.extend(notes.map(|note| prose(format!("  {note}"))));
+            }
+            for violation in analysis.violations.iter().skip(1) {
+                text += &prose(format!("{}: {}", violation.kind, violation.sentence));
+            }
+            text.extend(crate::cli::check::permitted(&analysis.permitted).map(prose));
+            if let Some(report) = &analysis.isolation {
+                text.extend(report.details(false).lines().map(str::to_owned).map(prose));
+            }
+        }
+        print(&text, if analysis.verdict == Verdict::Unknown { Cause::Undecided.code() } else { 0 })
     }
 
     /// Returns the finished rows of the operations whose ids are selected.

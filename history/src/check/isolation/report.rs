@@ -99,25 +99,37 @@ impl IsolationReport {
             Verdict::Unknown => self.note.clone().unwrap_or_default(),
         }
     }
-}
 
-impl fmt::Display for IsolationReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.sentence())?;
-        if let Some(note) = self.note.as_ref().filter(|_| self.verdict != Verdict::Unknown) {
+    /// Returns the lines that follow the sentence: the notes, and one anomaly of each kind or, if `is_verbose`, all.
+    #[must_use]
+    pub fn details(&self, is_verbose: bool) -> String {
+        fmt::from_fn(|f| self.write_details(f, is_verbose)).to_string()
+    }
+
+    fn write_details(&self, f: &mut fmt::Formatter<'_>, is_verbose: bool) -> fmt::Result {
+        if let Some(note) = &self.note
+            && self.verdict != Verdict::Unknown
+        {
             writeln!(f, "note: {note}")?;
         }
         if self.verdict == Verdict::Valid && !self.allowed.is_empty() {
             writeln!(f, "note: found, but allowed at this level: {}", list(&self.allowed))?;
         }
         for examples in self.anomalies.chunk_by(|one, other| one.kind == other.kind) {
-            for anomaly in if f.alternate() { examples } else { &examples[..1] } {
+            for anomaly in if is_verbose { examples } else { &examples[..1] } {
                 writeln!(f, "\n{}: {}", anomaly.kind, anomaly.sentence)?;
                 anomaly.transactions.iter().try_for_each(|txn| writeln!(f, "  {txn}"))?;
                 anomaly.cycle.iter().try_for_each(|edge| writeln!(f, "  {edge}"))?;
             }
         }
         Ok(())
+    }
+}
+
+impl fmt::Display for IsolationReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.sentence())?;
+        self.write_details(f, f.alternate())
     }
 }
 

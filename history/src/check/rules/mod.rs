@@ -337,8 +337,7 @@ impl Findings {
         analysis.warnings.extend(self.strict.iter().map(|it| warning(it.kind, &it.sentence)));
         let described = |violation: &Violation| format!("{}: {}", violation.kind, violation.sentence);
         if let Some(first) = self.violations.first() {
-            analysis.verdict = Verdict::Invalid;
-            analysis.sentence = format!("{}: {}", analysis.verdict, described(first));
+            analysis.set_verdict(Verdict::Invalid, &described(first));
             analysis.counterexample.clone_from(&first.operations);
             analysis.explanation = self.violations.iter().map(described).collect();
         }

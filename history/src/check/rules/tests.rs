@@ -40,13 +40,7 @@ fn run(model: &str, levels: &str, script: &str, strictness: Strictness) -> Check
 
 fn analysis(model: &str, script: &str, strictness: Strictness) -> Analysis {
     let (model, levels) = model.split_once(' ').unwrap_or((model, ""));
-    match run(model, levels, script, strictness) {
-        Checked::Other(analysis) => *analysis,
-        Checked::Keys(imported, _, report) => Analysis {
-            warnings: imported.loaded.warnings,
-            ..Analysis::new(report.verdict, &report.sentence())
-        },
-    }
+    run(model, levels, script, strictness).analysis
 }
 
 /// Each case expects `valid`, `unknown`, `invalid: KIND`, or `strict: KIND` for a warning that `--strict` rejects.
@@ -297,10 +291,7 @@ fn a_torn_last_line_hides_no_violation_and_earns_no_pass() {
             let mut file = tempfile::NamedTempFile::new().unwrap();
             file.write_all(&[whole.join("\n").as_bytes(), b"\n", tail].concat()).unwrap();
             let pipeline = Pipeline::new(Input::new(file.path(), None), "unique-ids".parse().ok()).unwrap();
-            match pipeline.run(&|_| {}).ok()? {
-                Checked::Other(analysis) => Some(analysis.verdict),
-                Checked::Keys(.., report) => Some(report.verdict),
-            }
+            Some(pipeline.run(&|_| {}).ok()?.analysis.verdict)
         };
         for length in 1..last.len() {
             assert_eq!(verdict(&last[..length]), Some(expected), "{length}");

@@ -5,7 +5,7 @@ mod queue;
 
 use std::fmt::Write;
 
-use ordeal_history::check::{Analysis, Checked, Pipeline};
+use ordeal_history::check::{Analysis, Pipeline};
 use ordeal_history::formats::Input;
 use rand::RngExt;
 use rand_pcg::Pcg64;
@@ -103,10 +103,9 @@ fn check(history: &[Recorded], model: &str, initial: Option<String>) -> Analysis
     input.initial = initial;
     let mut pipeline = Pipeline::new(input, model.parse().ok()).expect("a known format");
     pipeline.budget.memory_bytes = 64 << 20;
-    match pipeline.run(&|_| {}).expect("a well-formed history") {
-        Checked::Other(analysis) => *analysis,
-        Checked::Keys(..) => panic!("{model} is no model of keys"),
-    }
+    let checked = pipeline.run(&|_| {}).expect("a well-formed history");
+    assert!(checked.report.is_none(), "{model} is no model of keys");
+    checked.analysis
 }
 
 /// Parses operations that follow each other, such as `enqueue 1; dequeue ?`. `?` is an unknown outcome.

@@ -9,7 +9,7 @@ mod simulation;
 use std::path::Path;
 
 use ordeal_history::History;
-use ordeal_history::check::{Analysis, Checked, Consistency, Pipeline};
+use ordeal_history::check::{Analysis, Consistency, Pipeline};
 use ordeal_history::formats::jsonl::Header;
 use ordeal_history::formats::{BinaryWriter, Input, Record};
 use ordeal_history::operation::Event;
@@ -43,11 +43,9 @@ fn write(history: &History, path: &Path) {
 fn check_file(path: &Path, promise: Consistency, final_from_ns: Option<u64>) -> Analysis {
     let mut pipeline = Pipeline::new(Input::new(path, None), None).expect("a pipeline");
     (pipeline.consistency_models, pipeline.final_from_ns) = (vec![promise.into()], final_from_ns);
-    match pipeline.run(&|_| {}).expect("a verdict") {
-        Checked::Other(analysis) => *analysis,
-        Checked::Keys(.., report) => {
-            assert_eq!(promise, Consistency::Linearizable);
-            Analysis::new(report.verdict, &report.sentence())
-        }
+    let checked = pipeline.run(&|_| {}).expect("a verdict");
+    if checked.report.is_some() {
+        assert_eq!(promise, Consistency::Linearizable);
     }
+    checked.analysis
 }

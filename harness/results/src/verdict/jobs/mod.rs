@@ -192,7 +192,7 @@ fn violated(findings: &[Finding], explainer: &Explainer<'_>) -> JobsCheck {
     for finding in findings {
         let explained = explainer.explain(finding);
         if window.is_none() {
-            analysis.sentence = format!("{}: {}: {}", Verdict::Invalid, finding.kind, explained.sentence);
+            analysis.set_verdict(Verdict::Invalid, &format!("{}: {}", finding.kind, explained.sentence));
             analysis.counterexample.clone_from(&explained.operations);
             analysis.explanation = explained.lines;
             window = Some(explained.window);
