@@ -299,11 +299,12 @@ impl HistoryArgs {
     /// Returns the history of a run to work on: its workload's, unless only another one has a violation.
     fn history_of(&self, run: &RunDir, budget: &Budget) -> anyhow::Result<RunHistory> {
         let mut all = histories::of_run(run, budget)?;
-        let has_anomalies = matches!(run.state(), Ok(RunState::Judged(result)) if !result.summary.anomalies.is_empty())
-            && run
-                .read_workload()?
-                .and_then(|record| record.result)
-                .is_some_and(|result| result.history == 0);
+        let mut has_anomalies = false;
+        if let Ok(RunState::Judged(result)) = run.state()
+            && let Some(check) = result.workload.as_ref().and_then(|record| record.result.as_ref())
+        {
+            has_anomalies = check.history == 0 && !result.summary.anomalies.is_empty();
+        }
         if !self.consistency_models.is_empty() {
             let numbered = all.iter_mut().enumerate();
             let accepts_levels =

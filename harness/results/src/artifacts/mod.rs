@@ -41,6 +41,7 @@ mod speed;
 mod split_availability;
 mod stalls;
 mod stop;
+mod stored_result;
 mod summary;
 mod warnings;
 pub mod withheld;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
 use super::workload::WorkloadRecord;
-use super::{AnomalyRecord, Effect, Finding, RunDir, RunResult, RunVerdict, StoreError, Summary};
+use super::{AnomalyRecord, Diagnosis, Effect, Finding, RunDir, RunResult, RunVerdict, StoreError, Summary};
 
 const FILE: &str = "problems.json";
 const VERSION: u32 = 1;
@@ -60,28 +60,31 @@ impl RunDir {
             _ => Vec::new(),
         }
     }
+}
 
-    /// Reads the problems behind the findings of a summary. If the run has not stored them, or its summary was
-    /// edited, they are rebuilt as far as its fields allow.
-    pub(super) fn read_problems(&self, summary: &Summary) -> Vec<Problem> {
-        let stored = self.read_problems_so_far();
-        if stored.iter().map(Finding::of).eq(summary.findings.iter().cloned()) {
-            return stored;
-        }
-        let mut problems = Vec::new();
-        for Finding { code, what } in &summary.findings {
-            let problem = Problem::of(Cause::of_code(*code).unwrap_or(Cause::SetUp), what);
-            let kind = if problem.is_bug() { ProblemKind::Other } else { problem.kind };
-            problems.push(Problem { kind, name: kind.definition().name.to_owned(), ..problem });
-        }
-        problems.sort_by_key(|problem| problem.cause.rank());
-        if let (RunVerdict::NotLinearizable, Some(first)) = (summary.verdict, problems.first_mut()) {
-            let effect = self.read_diagnosis().and_then(|diagnosis| diagnosis.effect);
-            let workload = self.read_workload().ok().flatten();
-            *first = anomaly_problem(&first.text, summary.anomalies.first(), effect, workload.as_ref());
-        }
-        problems
+/// Returns the problems behind the findings of a summary. If the run has not `stored` them, or its summary was
+/// edited, they are rebuilt as far as its fields allow.
+pub(super) fn of_findings(
+    summary: &Summary,
+    stored: Vec<Problem>,
+    diagnosis: Option<&Diagnosis>,
+    workload: Option<&WorkloadRecord>,
+) -> Vec<Problem> {
+    if stored.iter().map(Finding::of).eq(summary.findings.iter().cloned()) {
+        return stored;
     }
+    let mut problems = Vec::new();
+    for Finding { code, what } in &summary.findings {
+        let problem = Problem::of(Cause::of_code(*code).unwrap_or(Cause::SetUp), what);
+        let kind = if problem.is_bug() { ProblemKind::Other } else { problem.kind };
+        problems.push(Problem { kind, name: kind.definition().name.to_owned(), ..problem });
+    }
+    problems.sort_by_key(|problem| problem.cause.rank());
+    if let (RunVerdict::NotLinearizable, Some(first)) = (summary.verdict, problems.first_mut()) {
+        let effect = diagnosis.and_then(|diagnosis| diagnosis.effect);
+        *first = anomaly_problem(&first.text, summary.anomalies.first(), effect, workload);
+    }
+    problems
 }
 
 /// Creates the problem of a history that has failed its check, from its gravest anomaly.

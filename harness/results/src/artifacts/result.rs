@@ -1,6 +1,6 @@
 //! The one result of a run, from which its last line, its JSON, its report and its nightly groups follow.
 //!
-//! It is stored as a [`Summary`] and the files beside it, which [`RunResult::load`] reads once.
+//! It is stored as `verdict.json`, which `stored_result.rs` reads.
 //! The history is only one of the things that a run checks, so its verdict is not the run's.
 
 use std::collections::BTreeSet;
@@ -105,21 +105,6 @@ impl RunResult {
         counts
     }
 
-    /// Completes a summary from the directory that it names.
-    pub fn load(summary: Summary) -> RunResult {
-        let dir = summary.run_dir();
-        RunResult {
-            problems: dir.read_problems(&summary),
-            summary,
-            coverage: dir.read_coverage(),
-            workload: dir.read_workload().ok().flatten(),
-            diagnosis: dir.read_diagnosis(),
-            maelstrom: dir.read_results(),
-            warning_details: dir.read_warnings(),
-            dir,
-        }
-    }
-
     pub fn json(&self) -> impl Serialize {
         let RunResult { dir, summary, problems, coverage, workload, diagnosis, maelstrom, warning_details } =
             self;
@@ -143,7 +128,8 @@ impl RunResult {
 
     pub fn outcome(&self) -> RunOutcome {
         let cause = self.problems.first().map(|first| first.cause);
-        let (verdict, sentence) = (self.verdict_name(), self.history_sentence());
+        let verdict = self.verdict_name();
+        let sentence = self.summary.reason();
         let title = match cause {
             None | Some(Cause::NotLinearizable | Cause::Undecided) => None,
             Some(Cause::Cluster) => Some("cluster failure"),
@@ -253,16 +239,6 @@ impl RunResult {
             RunVerdict::NotLinearizable if !self.is_of_linearizability() => "invalid".to_owned(),
             RunVerdict::Valid if !self.weaknesses().is_empty() => "valid, but weak".to_owned(),
             verdict => verdict.to_string(),
-        }
-    }
-
-    /// Returns the field `sentence` without the verdict with which it may start.
-    fn history_sentence(&self) -> &str {
-        let verdict = self.verdict_name();
-        let word = verdict.split(',').next().unwrap_or_default();
-        match self.summary.sentence.split_once(':') {
-            Some((start, rest)) if start.eq_ignore_ascii_case(word) => rest.trim_start(),
-            _ => &self.summary.sentence,
         }
     }
 }

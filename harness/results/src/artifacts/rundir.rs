@@ -11,7 +11,7 @@ use ordeal_plan::{Options, Plan, Schedule};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::workload::{WORKLOAD_VERSION, WorkloadRecord};
+use super::workload::WorkloadRecord;
 use super::{Event, Requirement, Results, RunResult, StoreError, Summary, read_events};
 
 pub(super) const PLAN: &str = "plan.json";
@@ -123,15 +123,8 @@ impl RunDir {
         let Some(record) = path.exists().then(|| read_json::<WorkloadRecord>(&path)).transpose()? else {
             return Ok(None);
         };
-        let blamed = record.result.as_ref().map_or(0, |result| result.history);
-        let is_plain =
-            record.histories.iter().all(|it| !it.workload.contains(|it: char| it == '/' || it.is_control()));
-        let reason = match record.version {
-            WORKLOAD_VERSION if blamed < record.histories.len() && is_plain => return Ok(Some(record)),
-            WORKLOAD_VERSION => "its list of histories is invalid".to_owned(),
-            version => format!("it has version {version}, which needs a later release"),
-        };
-        Err(StoreError::Damaged { path, reason })
+        record.validate().map_err(|reason| StoreError::Damaged { path, reason })?;
+        Ok(Some(record))
     }
 
     pub fn write_workload(&self, record: &WorkloadRecord) -> Result<(), StoreError> {
@@ -222,10 +215,10 @@ impl RunDir {
     pub fn state(&self) -> Result<RunState, StoreError> {
         let verdict = self.path.join(VERDICT);
         if verdict.exists() {
-            let mut summary: Summary = read_json(&verdict)?;
-            // The rest of the result is read through this path.
-            summary.dir = self.path.display().to_string();
-            return Ok(RunState::Judged(Box::new(RunResult::load(summary))));
+            let json = fs::read(&verdict).map_err(|source| StoreError::io(&verdict, source))?;
+            let result = RunResult::parse_in(self, &json)
+                .map_err(|error| StoreError::Damaged { path: verdict, reason: error.to_string() })?;
+            return Ok(RunState::Judged(Box::new(result)));
         }
         // A live run holds the lock on its event log.
         let alive = File::open(self.events())

@@ -102,6 +102,21 @@ impl OwnResult {
 }
 
 impl WorkloadRecord {
+    /// Returns why a record that was read cannot be used, if it cannot.
+    pub(super) fn validate(&self) -> Result<(), String> {
+        if self.version != WORKLOAD_VERSION {
+            return Err(format!("it has version {}, which needs a later release", self.version));
+        }
+        let blamed = self.result.as_ref().map_or(0, |result| result.history);
+        // The name of a workload becomes part of the name of a file.
+        let is_plain =
+            self.histories.iter().all(|it| !it.workload.contains(|it: char| it == '/' || it.is_control()));
+        if blamed >= self.histories.len() || !is_plain {
+            return Err("its list of histories is invalid".to_owned());
+        }
+        Ok(())
+    }
+
     /// Returns labels and values for display.
     pub fn rows(&self) -> Vec<(&'static str, String)> {
         let Some(result) = self.result.as_ref().filter(|result| !result.permitted.is_empty()) else {
