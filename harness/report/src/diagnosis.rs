@@ -3,7 +3,7 @@
 use ordeal_base::text::head;
 use ordeal_history::display::{moment, printable, shell_word};
 use ordeal_results::artifacts::{Diagnosis, Incident, LogLine, RareLine, RunCounts, RunDir};
-use ordeal_results::verdict::log_templates;
+use ordeal_results::diagnosis::log_templates;
 
 use super::unsynced;
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use ordeal_base::text::head;
 use ordeal_history::display::Status;
 use ordeal_results::artifacts::{LogLine, Operations, RunDir, RunOutcome};
-use ordeal_results::verdict::log_templates;
+use ordeal_results::diagnosis::log_templates;
 use serde::Serialize;
 
 pub use self::side::Side;

@@ -3,7 +3,7 @@
 //! A shard counts as unavailable only while it has a request pending, or for up to [`PAUSE_NS_MAX`] after an
 //! unsuccessful one.
 
-pub(super) mod split;
+pub(crate) mod split;
 
 use std::collections::BTreeMap;
 

@@ -5,18 +5,18 @@ use std::cmp::Reverse;
 use ordeal_base::node_id::NodeId;
 use ordeal_history::{Anomaly, AnomalyKind, History, OpId, Operation, Report, Verdict};
 
-use super::fault_context::FaultContext;
-use super::interval::Interval;
 use super::metrics::end_ns;
 use crate::artifacts::{AnomalyRecord, FaultSpan, RunVerdict, Summary};
+use crate::diagnosis::fault_context::FaultContext;
+use crate::diagnosis::interval::Interval;
 
-pub(super) const STALE_READ: &str = "stale read";
-pub(super) const NON_MONOTONIC: &str = "non-monotonic read";
-pub(super) const LOST_WRITE: &str = "lost write";
-pub(super) const LOST_UPDATE: &str = "lost update";
-pub(super) const DIVERGENT: &str = "divergent replicas";
+pub(crate) const STALE_READ: &str = "stale read";
+pub(crate) const NON_MONOTONIC: &str = "non-monotonic read";
+pub(crate) const LOST_WRITE: &str = "lost write";
+pub(crate) const LOST_UPDATE: &str = "lost update";
+pub(crate) const DIVERGENT: &str = "divergent replicas";
 /// The anomalies whose second operation is a write that their first one misses.
-pub(super) const MISSES: [&str; 4] = [STALE_READ, LOST_UPDATE, LOST_WRITE, "wrong compare-and-set"];
+pub(crate) const MISSES: [&str; 4] = [STALE_READ, LOST_UPDATE, LOST_WRITE, "wrong compare-and-set"];
 
 /// Returns the verdict of a history with `completed` completed operations. Without any, it cannot be valid.
 #[must_use]
@@ -42,7 +42,7 @@ pub fn anomalies(report: &Report, history: &History, spans: &[FaultSpan]) -> Vec
     ordered.map(|anomaly| record(anomaly, history, spans)).collect()
 }
 
-pub(super) fn record(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> AnomalyRecord {
+pub(crate) fn record(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> AnomalyRecord {
     let (kind, operations) = (anomaly.kind.words(), Vec::from_iter(anomaly.operations.iter().map(|op| op.0)));
     AnomalyRecord {
         kind: kind.to_owned(),
@@ -54,7 +54,7 @@ pub(super) fn record(anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) 
 }
 
 /// Like [`record`], for an anomaly of a model without keys. Its first operation is the culprit.
-pub(super) fn named_record(
+pub(crate) fn named_record(
     kind: &str,
     sentence: &str,
     operations: Vec<u64>,
@@ -73,7 +73,7 @@ pub(super) fn named_record(
 }
 
 /// Returns the faults that the sentence of an anomaly names.
-pub(super) fn faults_around(kind: &str, ids: &[u64], history: &History, spans: &[FaultSpan]) -> FaultContext {
+pub(crate) fn faults_around(kind: &str, ids: &[u64], history: &History, spans: &[FaultSpan]) -> FaultContext {
     // These name their own faults, because a job runs long after its operation has ended.
     if super::jobs::KINDS.contains(&kind) {
         return FaultContext::default();
@@ -91,7 +91,7 @@ pub(super) fn faults_around(kind: &str, ids: &[u64], history: &History, spans: &
 }
 
 /// Whether a kind of anomaly says no more than that a read returned old data.
-pub(super) fn is_stale(kind: &str) -> bool {
+pub(crate) fn is_stale(kind: &str) -> bool {
     [STALE_READ, NON_MONOTONIC].contains(&kind)
 }
 
@@ -151,7 +151,7 @@ mod tests {
     use ordeal_plan::FaultKind;
 
     use super::*;
-    use crate::verdict::fault_context::tests::span;
+    use crate::diagnosis::fault_context::tests::span;
 
     #[test]
     fn the_most_significant_anomaly_comes_first() {

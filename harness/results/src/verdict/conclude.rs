@@ -17,12 +17,13 @@ use super::require::{Required, check_requirements};
 use super::stop::{self, SavedFile};
 use super::untested::no_effect_warning;
 use super::workload::{RunCheck, check_run};
-use super::{check as words, checks, dead_threads, diagnosis, kept_promise};
+use super::{check as words, checks, dead_threads, kept_promise};
 use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{
     Availability, Coverage, Event, FaultCount, FaultSpan, FaultUnavailability, Measure, RunDir, RunResult,
     RunVerdict, SUMMARY_VERSION, StoreError, Summary, Warning, WireCounts, anomaly_problem, spans,
 };
+use crate::diagnosis;
 
 /// Measurements from the end of a run that its files do not hold.
 #[derive(Debug, Default)]

@@ -19,7 +19,7 @@ pub(super) fn counts_of_analysis(analysis: &Analysis) -> KindCounts {
     tally(analysis.violations.iter().map(|it| (it.kind, it.count)).chain(cycles))
 }
 
-pub(super) fn tally<'a>(kinds: impl Iterator<Item = (&'a str, usize)>) -> KindCounts {
+pub(crate) fn tally<'a>(kinds: impl Iterator<Item = (&'a str, usize)>) -> KindCounts {
     kinds.fold(KindCounts::new(), |mut counts, (kind, count)| {
         *counts.entry(kind.to_owned()).or_default() += count;
         counts

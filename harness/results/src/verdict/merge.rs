@@ -9,10 +9,10 @@ use ordeal_history::{Certificate, Guarantees, History, Operation, Report, Tally}
 use super::availability::RequestLog;
 use super::check::anomalies;
 use super::failing::{Failing, failing, with_proofs};
-use super::impact::Impact;
 use super::kind_counts::{KindCounts, counts_of_report};
 use super::workload::ranked;
 use crate::artifacts::{AnomalyRecord, FaultSpan};
+use crate::diagnosis::impact::Impact;
 
 /// The results of the parts checked so far.
 #[derive(Default)]

@@ -64,7 +64,7 @@ pub(super) fn window_of(events: &[Event], first_ns: u64, last_ns: u64) -> (u64, 
     (from_ns, phase_ns(events, "heal").unwrap_or(last_ns).min(held_ns).max(from_ns))
 }
 
-pub(super) fn end_ns(operation: &Operation) -> u64 {
+pub(crate) fn end_ns(operation: &Operation) -> u64 {
     operation.returned.as_ref().map_or(operation.invoked_ns, |(time_ns, _)| *time_ns)
 }
 

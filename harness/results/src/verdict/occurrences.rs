@@ -7,8 +7,8 @@ use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::FaultKind;
 
 use super::check::{DIVERGENT, MISSES, is_stale};
-use super::diagnosis::effect_of;
 use crate::artifacts::{AnomalyRecord, Effect, FaultSpan, RunResult, RunVerdict, anomaly_problem, spans};
+use crate::diagnosis::effect_of;
 
 /// A fault may show its effect this long after it has ended.
 const AFTER_FAULT_NS: u64 = 1_000_000_000;

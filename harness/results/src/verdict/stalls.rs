@@ -10,7 +10,7 @@ const LEAD_NS: u64 = 3_000_000_000;
 const HALF_WEIGHT_NS: u64 = 500_000_000;
 
 /// Returns the last long stalls before a failure, in order, and at most one for each function.
-pub(super) fn suspects(stalls: impl Iterator<Item = Stall>, from_ns: u64, until_ns: u64) -> Vec<Stall> {
+pub(crate) fn suspects(stalls: impl Iterator<Item = Stall>, from_ns: u64, until_ns: u64) -> Vec<Stall> {
     let mut near =
         Vec::from_iter(stalls.filter(|it| it.at_ns <= until_ns && it.until_ns + LEAD_NS >= from_ns));
     let weight = |stall: &Stall| {

@@ -14,29 +14,30 @@ use ordeal_output::exit::explain;
 use ordeal_output::problem::{Problem, ProblemKind};
 
 use super::check::{anomalies, faults_around, full_stop, named_record};
-use super::fault_context::FaultContext;
 use super::histories::{self, RunHistory};
-use super::impact::{Impact, faults_of_transactions};
 use super::kind_counts::{KindCounts, counts_of_analysis, counts_of_report};
-use super::object_trace::{self, ObjectTrace};
 use super::rules::{Rules, measure};
 use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
 use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary, further_anomaly_problem, spans};
+use crate::diagnosis;
+use crate::diagnosis::fault_context::FaultContext;
+use crate::diagnosis::impact::{Impact, faults_of_transactions};
+use crate::diagnosis::object_trace::{self, ObjectTrace};
 
 /// A workload that runs beside the first must have a verdict once it has completed this many operations.
 const SIDE_OPERATIONS_MIN: usize = 200;
 
 /// The result of checking the histories of a run.
-pub(super) struct RunCheck {
+pub(crate) struct RunCheck {
     /// The history of the run's own workload.
-    pub(super) history: History,
+    pub(crate) history: History,
     /// The report on that history, with the verdict of all. It lists keys only after a check of linearizability.
     pub(super) report: Report,
     pub(super) warnings: Vec<String>,
     pub(super) anomalies: Vec<AnomalyRecord>,
     /// The effect of the first anomaly, and the number of all by kind.
-    pub(super) impact: Option<Impact>,
-    pub(super) counts: KindCounts,
+    pub(crate) impact: Option<Impact>,
+    pub(crate) counts: KindCounts,
     /// Describes the first anomaly, or else gives the reason for the verdict.
     pub(super) reason: String,
     pub(super) keys: usize,
@@ -120,7 +121,7 @@ pub fn check_alone(history: &RunHistory) -> anyhow::Result<(Verdict, String, Str
 }
 
 /// A workload's own checker is a user's program, and runs only if `runs_own`. Otherwise its stored answer is used.
-pub(super) fn check_run(
+pub(crate) fn check_run(
     dir: &RunDir,
     spans: &[FaultSpan],
     budget: &Budget,
@@ -217,7 +218,7 @@ impl RunCheck {
             }
             (Verdict::Unknown, _) => self.undecided_sides.push(format!("{name} workload: {}", other.reason)),
             (Verdict::Invalid, Verdict::Invalid) => {
-                let effect = other.impact.as_ref().and_then(super::diagnosis::effect);
+                let effect = other.impact.as_ref().and_then(diagnosis::effect);
                 self.problems.push(match other.anomalies.first() {
                     Some(anomaly) => further_anomaly_problem(&headline, anomaly, effect),
                     None => Problem::new(ProblemKind::Anomaly, headline),

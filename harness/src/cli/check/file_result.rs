@@ -17,7 +17,7 @@ use ordeal_results::artifacts::fault_log::LoggedKinds;
 use ordeal_results::artifacts::{
     AnomalyRecord, Availability, Diagnosis, RunDir, RunState, RunVerdict, Summary, named_diagnosis,
 };
-use ordeal_results::verdict::diagnosis::diagnose;
+use ordeal_results::diagnosis::diagnose;
 use ordeal_results::verdict::{Failing, MergedCheck, describe_guarantees, full_stop, run_verdict};
 use serde::Serialize;
 

@@ -23,7 +23,7 @@ pub(in crate::verdict) fn of_run(
 }
 
 /// Returns the test for whether an operation of a run's history is a write. Commands have none.
-pub(in crate::verdict) fn write_test(dir: &RunDir) -> Option<WriteTest> {
+pub(crate) fn write_test(dir: &RunDir) -> Option<WriteTest> {
     let recorded = histories::of_run(dir, &Budget::default()).ok()?.swap_remove(0);
     if recorded.record.workload == commands::WORKLOAD {
         return None;

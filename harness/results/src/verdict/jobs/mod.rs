@@ -17,10 +17,10 @@ use ordeal_system::op::Completion;
 use ordeal_workload::{Operation, Recording};
 
 use self::explain::Explainer;
-use super::impact::Impact;
-use super::mentions::Subject;
 use crate::artifacts::jobs::{JobEffect, JobsRecord, WaitEnd};
 use crate::artifacts::{FaultSpan, RunDir};
+use crate::diagnosis::impact::Impact;
+use crate::diagnosis::mentions::Subject;
 
 pub const EFFECTS_HINT: &str = "a worker must append the id of each job and a newline, in one write, to the file that ORDEAL_EFFECTS names";
 

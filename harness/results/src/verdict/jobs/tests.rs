@@ -7,7 +7,7 @@ use ordeal_system::op::{Op, Value};
 
 use super::*;
 use crate::artifacts::jobs::{JOBS_VERSION, JobWait};
-use crate::verdict::fault_context::tests::span;
+use crate::diagnosis::fault_context::tests::span;
 
 const SECOND_NS: u64 = 1_000_000_000;
 

@@ -20,7 +20,7 @@ const VALUE_LABELS: [&str; 8] = ["value", "val", "element", "item", "message", "
 
 /// The subject of a failure.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Subject {
+pub(crate) struct Subject {
     keys: Vec<String>,
     values: Vec<String>,
     /// The node that gave the wrong answer, or that failed first.
@@ -50,7 +50,7 @@ impl<'a> Mention<'a> {
 }
 
 impl Subject {
-    pub(super) fn new(
+    pub(crate) fn new(
         keys: impl IntoIterator<Item = String>,
         values: impl IntoIterator<Item = String>,
         node: Option<&str>,

@@ -51,7 +51,7 @@ pub(super) struct Bracket<'a, T> {
 
 /// The time in which to look for the fault that caused an anomaly.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Interval {
+pub(crate) struct Interval {
     pub(super) from_ns: u64,
     pub(super) until_ns: u64,
     /// A fault that began before this may still be the cause. The first miss can be mere lag, if it was on another
@@ -169,7 +169,7 @@ impl<'a, T: Copy> Bracket<'a, T> {
 
 impl Interval {
     /// Returns an interval after which no fault can be the cause.
-    pub(super) fn new(from_ns: u64, until_ns: u64, period: String) -> Interval {
+    pub(crate) fn new(from_ns: u64, until_ns: u64, period: String) -> Interval {
         Interval { from_ns, until_ns, deadline_ns: until_ns, node: None, missed: None, period }
     }
 }

@@ -1,19 +1,31 @@
 //! Assembles the diagnosis of a failure: its kinds, its effect on the data, and what was unusual at the time.
 
+pub(crate) mod fault_context;
+pub mod impact;
+pub(crate) mod interval;
+mod log_clues;
+pub mod log_contrast;
+pub mod log_templates;
+pub(crate) mod mentions;
+mod node_failure;
+pub(crate) mod object_trace;
+mod trace;
+mod unsynced;
+
 use ordeal_base::mask;
 use ordeal_history::Budget;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::ProblemKind;
 
-use super::check::{DIVERGENT, LOST_WRITE, STALE_READ, is_stale};
-use super::impact::Impact;
-use super::kind_counts::{KindCounts, tally};
-use super::log_clues;
-use super::mentions::Subject;
-use super::workload::{RunCheck, check_run};
+use self::impact::Impact;
+use self::mentions::Subject;
 use crate::artifacts::{
     DIAGNOSIS_VERSION, Diagnosis, Effect, Event, Incident, IncidentKind, RunDir, RunResult, RunVerdict, spans,
 };
+use crate::verdict::check::{DIVERGENT, LOST_WRITE, STALE_READ, is_stale};
+use crate::verdict::kind_counts::{KindCounts, tally};
+use crate::verdict::stalls;
+use crate::verdict::workload::{RunCheck, check_run};
 
 const INCIDENTS_MAX: usize = 8;
 /// The shortest window. The cause of a stale read, such as an election, may precede the write that it misses.
@@ -67,11 +79,11 @@ pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -
     diagnosis
 }
 
-pub(super) fn effect(impact: &Impact) -> Option<Effect> {
+pub(crate) fn effect(impact: &Impact) -> Option<Effect> {
     impact.effect.or_else(|| effect_of(&impact.lead.kind).filter(|_| impact.observations.is_empty()))
 }
 
-pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Diagnosis> {
+pub(crate) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Diagnosis> {
     let RunResult { dir, summary, problems, .. } = result;
     if !result.is_bug() {
         return None;
@@ -98,7 +110,7 @@ pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Dia
                 Diagnosis { version: DIAGNOSIS_VERSION, from_ns, until_ns, ..Diagnosis::default() };
             let operations = check.map_or(&[][..], |check| &check.history.operations);
             let faults = spans(&dir.read_events().unwrap_or_default());
-            diagnosis.suspects_ns = super::node_failure::suspects_ns(result, &diagnosis, operations, &faults);
+            diagnosis.suspects_ns = node_failure::suspects_ns(result, &diagnosis, operations, &faults);
             add_context(&mut diagnosis, dir, &Subject::of_problems(problems, dir));
             diagnosis
         }
@@ -115,7 +127,7 @@ pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Dia
 }
 
 /// Returns the effect that the name of an anomaly states.
-pub(super) fn effect_of(kind: &str) -> Option<Effect> {
+pub(crate) fn effect_of(kind: &str) -> Option<Effect> {
     match kind {
         LOST_WRITE | "lost element" | "lost message" | "lost add" | "lost transfer" | "lost-write" => {
             Some(Effect::Lost)
@@ -150,7 +162,7 @@ fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, subject: &Subject) {
     let until_ns = diagnosis.until_ns;
     let from_ns = diagnosis.from_ns.min(until_ns.saturating_sub(WINDOW_NS_MIN));
     let faults = spans(&dir.read_events().unwrap_or_default());
-    diagnosis.unsynced = super::unsynced::of_suspects(&faults, &diagnosis.suspects_ns);
+    diagnosis.unsynced = unsynced::of_suspects(&faults, &diagnosis.suspects_ns);
     let mut incidents = dir.incidents();
     let is_named = |it: &Incident| diagnosis.is_suspect(it);
     incidents.retain(|it| {
@@ -168,7 +180,7 @@ fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, subject: &Subject) {
     incidents.truncate(INCIDENTS_MAX);
     incidents.sort_by_key(|incident| incident.at_ns);
     diagnosis.incidents = incidents;
-    diagnosis.stalls = super::stalls::suspects(dir.read_stalls(), from_ns, until_ns);
+    diagnosis.stalls = stalls::suspects(dir.read_stalls(), from_ns, until_ns);
 
     diagnosis.rare_lines = log_clues::choose(diagnosis, dir, subject, None);
 }

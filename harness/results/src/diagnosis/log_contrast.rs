@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use super::log_clues;
 use super::log_templates::{TEMPLATES_MAX, kind_of};
 use super::mentions::Subject;
-use super::workload::check_run;
 use crate::artifacts::{RunCounts, RunDir, RunResult, RunVerdict, spans};
+use crate::verdict::workload::check_run;
 
 /// The kinds that are counted. A run of etcd or ZooKeeper has a few hundred.
 const KINDS_MAX: usize = 2_048;
@@ -189,7 +189,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Returns the counts of a run with this log.
-    pub(in crate::verdict) fn counts(log: &str) -> LogKinds {
+    pub(crate) fn counts(log: &str) -> LogKinds {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("nodes/n1")).unwrap();
         fs::write(dir.path().join("nodes/n1/log"), log).unwrap();

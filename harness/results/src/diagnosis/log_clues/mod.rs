@@ -13,11 +13,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::histories::phase_ns;
 use super::log_contrast::Contrast;
 use super::log_templates::{TEMPLATES_MAX, is_warning, message, message_template, weight};
 use super::mentions::{Mention, Subject};
 use crate::artifacts::{Diagnosis, Effect, FaultSpan, LogLine, RareLine, RunCounts, RunDir, spans};
+use crate::verdict::histories::phase_ns;
 
 /// The lines that are reported.
 const LINES_MAX: usize = 8;

@@ -16,16 +16,16 @@ use ordeal_system::op::Completion;
 use ordeal_workload::Operation;
 use serde_json::Value;
 
-use super::check::DIVERGENT;
 use super::interval::{Bracket, Interval, Missed, Scope};
 use super::mentions::Subject;
 use crate::artifacts::Observation;
+use crate::verdict::check::DIVERGENT;
 
 /// The characters of a value that are shown.
 const VALUE_CHARS: usize = 24;
 
 /// When a value went missing.
-pub(super) struct ObjectTrace {
+pub(crate) struct ObjectTrace {
     pub(super) interval: Interval,
     pub(super) observations: Vec<Observation>,
     /// From the write, or else the last sighting, until the first miss.
@@ -47,7 +47,7 @@ struct Evidence<'a> {
 
 impl ObjectTrace {
     /// Returns `None` if the violation is about neither a value that a read lacks nor a single read.
-    pub(super) fn of(model: &ModelKind, violation: &Violation, all: &[Operation]) -> Option<ObjectTrace> {
+    pub(crate) fn of(model: &ModelKind, violation: &Violation, all: &[Operation]) -> Option<ObjectTrace> {
         let mut scope = match violation.kind {
             "lost element" | "lost message" | "lost add" | "wrong final value" | "resurrected element" => {
                 Scope::Lost
@@ -128,7 +128,7 @@ impl ObjectTrace {
 }
 
 /// Returns the keys and the arguments of some operations, for an anomaly without a value to follow.
-pub(super) fn subject(ids: &[u64], all: &[Operation]) -> Subject {
+pub(crate) fn subject(ids: &[u64], all: &[Operation]) -> Subject {
     let cited = cited(ids, all);
     Subject::new(
         cited.iter().filter_map(|operation| word(&operation.op.key)),

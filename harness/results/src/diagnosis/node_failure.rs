@@ -8,10 +8,10 @@ use ordeal_base::node_id::NodeId;
 use ordeal_history::Operation;
 use ordeal_output::problem::ProblemKind;
 
-use super::availability::split::write_test;
 use super::fault_context::{FaultContext, is_active};
 use super::interval::Interval;
 use crate::artifacts::{Diagnosis, FaultSpan, RunResult};
+use crate::verdict::availability::split::write_test;
 
 /// The time before a crash in which to look, if its node has never answered a client.
 const BEFORE_CRASH_NS: u64 = 5_000_000_000;
@@ -81,7 +81,7 @@ mod tests {
     use ordeal_plan::FaultKind;
 
     use super::*;
-    use crate::verdict::fault_context::tests::span;
+    use crate::diagnosis::fault_context::tests::span;
 
     const SECOND_NS: u64 = 1_000_000_000;
 

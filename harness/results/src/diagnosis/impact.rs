@@ -7,16 +7,16 @@
 use ordeal_history::check::{Violation, check_durability};
 use ordeal_history::{Call, History, OpId, Operation};
 
-use super::check::{
-    DIVERGENT, LOST_UPDATE, LOST_WRITE, MISSES, NON_MONOTONIC, faults_around, full_stop, is_stale,
-    named_record,
-};
 use super::fault_context::FaultContext;
 use super::interval::Scope;
 use super::mentions::Subject;
 use super::object_trace::ObjectTrace;
 use super::trace::{Trace, affected, end_ns, final_reads};
 use crate::artifacts::{AnomalyRecord, Effect, FaultSpan, Observation, Summary};
+use crate::verdict::check::{
+    DIVERGENT, LOST_UPDATE, LOST_WRITE, MISSES, NON_MONOTONIC, faults_around, full_stop, is_stale,
+    named_record,
+};
 
 /// The transactions of an anomaly that are compared. Each pair takes a pass over the history.
 const TRACED_MAX: usize = 4;
@@ -25,26 +25,26 @@ const TRACED_MAX: usize = 4;
 #[derive(Debug, Clone)]
 pub struct Impact {
     /// That anomaly.
-    pub(super) lead: AnomalyRecord,
+    pub(crate) lead: AnomalyRecord,
     /// The operations of the checker's anomaly that `lead` stands for.
-    pub(super) origin: Vec<u64>,
+    pub(crate) origin: Vec<u64>,
     /// When the faults that its sentence names began.
-    pub(super) fault_starts_ns: Vec<u64>,
+    pub(crate) fault_starts_ns: Vec<u64>,
     /// The terms to search for in the logs.
-    pub(super) subject: Subject,
-    pub(super) effect: Option<Effect>,
-    pub(super) sentence: String,
-    pub(super) observations: Vec<Observation>,
+    pub(crate) subject: Subject,
+    pub(crate) effect: Option<Effect>,
+    pub(crate) sentence: String,
+    pub(crate) observations: Vec<Observation>,
     /// From the write until the first bad observation.
-    pub(super) window_ns: (u64, u64),
+    pub(crate) window_ns: (u64, u64),
     /// The lost writes and divergent replicas of the whole history.
-    pub(super) lasting: Vec<Violation>,
+    pub(crate) lasting: Vec<Violation>,
 }
 
 impl Impact {
     /// Examines the `anomalies` of a history whose final reads began at `final_from_ns`, or `u64::MAX`. If a weaker
     /// promise than linearizability was checked, only its `violations` count as losses.
-    pub(super) fn of(
+    pub(crate) fn of(
         anomalies: &[AnomalyRecord],
         violations: Option<&[Violation]>,
         history: &History,
@@ -99,7 +99,7 @@ impl Impact {
     }
 
     /// Describes an anomaly that the history shows nothing more about than its own operations.
-    pub(super) fn of_record(record: &AnomalyRecord, history: &History, spans: &[FaultSpan]) -> Impact {
+    pub(crate) fn of_record(record: &AnomalyRecord, history: &History, spans: &[FaultSpan]) -> Impact {
         let operations = || record.operations.iter().filter_map(|&id| history.operation(OpId(id)));
         let from_ns = operations().map(|it| it.invoked_ns).min().unwrap_or(record.at_ns);
         let until_ns = operations().map(end_ns).max().unwrap_or(record.at_ns);
@@ -109,7 +109,7 @@ impl Impact {
     }
 
     /// Describes the violation of a set, a log, a queue or a counter whose value could be followed.
-    pub(super) fn of_object(
+    pub(crate) fn of_object(
         violation: &Violation,
         trace: ObjectTrace,
         history: &History,
@@ -120,12 +120,12 @@ impl Impact {
         let faults = FaultContext::within(&trace.interval, spans);
         lead.sentence = faults.after(&lead.sentence);
         let ObjectTrace { observations, subject, window_ns, .. } = trace;
-        let effect = super::diagnosis::effect_of(kind);
+        let effect = super::effect_of(kind);
         Impact { effect, observations, subject, ..Impact::new(lead, faults, window_ns) }
     }
 
     /// Puts its anomaly at the start of a list, in place of the checker's version of it.
-    pub(super) fn promote(&self, anomalies: &mut Vec<AnomalyRecord>) {
+    pub(crate) fn promote(&self, anomalies: &mut Vec<AnomalyRecord>) {
         let is_same =
             |it: &AnomalyRecord| it.operations.iter().take(2).eq(self.lead.operations.iter().take(2));
         let origin = || anomalies.iter().position(|it| it.operations == self.origin);
@@ -137,12 +137,12 @@ impl Impact {
     }
 
     /// Returns whether it outlasted the faults.
-    pub(super) fn is_lasting(&self) -> bool {
+    pub(crate) fn is_lasting(&self) -> bool {
         matches!(self.effect, Some(Effect::Lost | Effect::Divergent))
     }
 
     /// Orders equally grave anomalies: the one with the fewest suspect faults points best at its cause, and then the earliest.
-    pub(super) fn vagueness(&self) -> (usize, u64) {
+    pub(crate) fn vagueness(&self) -> (usize, u64) {
         (self.fault_starts_ns.len().max(1), self.window_ns.1)
     }
 
@@ -251,7 +251,7 @@ impl Impact {
 
 /// Finds when the value went missing that one transaction of an anomaly had and a later one lacks. The transactions of
 /// a cycle may be far apart, and only bound that time.
-pub(super) fn faults_of_transactions(
+pub(crate) fn faults_of_transactions(
     ids: &[u64],
     history: &History,
     spans: &[FaultSpan],
@@ -284,8 +284,8 @@ mod tests {
     use ordeal_plan::FaultKind;
 
     use super::*;
+    use crate::diagnosis::fault_context::tests::span;
     use crate::verdict::anomalies;
-    use crate::verdict::fault_context::tests::span;
 
     /// Each step is `NODE CALL VALUE` and takes a second. The steps after `|` are final reads. A step that ends
     /// with `?` is never answered, and one with `...` overlaps the next.

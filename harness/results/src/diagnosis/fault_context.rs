@@ -7,26 +7,26 @@ use ordeal_history::Operation;
 use ordeal_history::display::{call_name, moment};
 use ordeal_plan::FaultKind;
 
-use super::check::full_stop;
 use super::interval::Interval;
-use super::metrics::end_ns;
 use crate::artifacts::FaultSpan;
+use crate::verdict::check::full_stop;
+use crate::verdict::metrics::end_ns;
 
 /// More faults than this are only counted, because a terminal would cut the list off.
 const LISTED_MAX: usize = 4;
 
 /// The faults that a headline blames.
 #[derive(Debug, Default)]
-pub(super) struct FaultContext {
+pub(crate) struct FaultContext {
     /// Whole sentences, or nothing if no faults were recorded.
     text: String,
     /// When each of them began. The diagnosis and the logs show it at the same time.
-    pub(super) starts_ns: Vec<u64>,
+    pub(crate) starts_ns: Vec<u64>,
 }
 
 impl FaultContext {
     /// Describes the faults of an interval, or the nearest one if it has none.
-    pub(super) fn within(interval: &Interval, spans: &[FaultSpan]) -> FaultContext {
+    pub(crate) fn within(interval: &Interval, spans: &[FaultSpan]) -> FaultContext {
         if spans.is_empty() {
             return FaultContext::default();
         }
@@ -74,7 +74,7 @@ impl FaultContext {
     }
 
     /// Describes the time that `operations` span, for an anomaly without a value to follow.
-    pub(super) fn of(operations: &[&Operation], spans: &[FaultSpan]) -> FaultContext {
+    pub(crate) fn of(operations: &[&Operation], spans: &[FaultSpan]) -> FaultContext {
         let first = operations.iter().min_by_key(|it| it.invoked_ns);
         let last = operations.iter().max_by_key(|it| end_ns(it));
         let (Some(first), Some(last)) = (first, last) else { return FaultContext::default() };
@@ -87,7 +87,7 @@ impl FaultContext {
     }
 
     /// Describes a failure that only a check after all faults shows.
-    pub(super) fn of_final_check(spans: &[FaultSpan]) -> FaultContext {
+    pub(crate) fn of_final_check(spans: &[FaultSpan]) -> FaultContext {
         let all = Vec::from_iter(spans);
         let text = match all.len() {
             0 => String::new(),
@@ -104,7 +104,7 @@ impl FaultContext {
     }
 
     /// Returns a sentence, followed by those on the faults.
-    pub(super) fn after(&self, sentence: &str) -> String {
+    pub(crate) fn after(&self, sentence: &str) -> String {
         format!("{sentence} {}", self.text).trim_end().to_owned()
     }
 
@@ -185,14 +185,14 @@ fn name(operation: &Operation) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use ordeal_base::node_id::NodeId;
     use ordeal_cluster::Evidence;
     use ordeal_history::{Call, ClientId, OpId, Outcome};
 
     use super::*;
 
-    pub(in crate::verdict) fn span(kind: FaultKind, name: &str, from_ms: u64, until_ms: u64) -> FaultSpan {
+    pub(crate) fn span(kind: FaultKind, name: &str, from_ms: u64, until_ms: u64) -> FaultSpan {
         let [began, undone] = [from_ms, until_ms].map(|ms| {
             let ns = ms * 1_000_000;
             vec![Evidence {

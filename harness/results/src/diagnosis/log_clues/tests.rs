@@ -4,8 +4,8 @@ use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::FaultKind;
 
 use super::*;
-use crate::verdict::fault_context::tests::span;
-use crate::verdict::log_contrast::tests::counts;
+use crate::diagnosis::fault_context::tests::span;
+use crate::diagnosis::log_contrast::tests::counts;
 
 const MS: u64 = 1_000_000;
 
