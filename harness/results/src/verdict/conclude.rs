@@ -1,6 +1,6 @@
 //! Checks the history of a run, and combines the result with everything else that the run recorded.
 
-use ordeal_history::{Budget, History, Progress, Report, Verdict};
+use ordeal_history::{Budget, Counts, History, Progress, Report, Verdict};
 use ordeal_lab::LabKind;
 use ordeal_lab::net::impairment::{JOURNAL, Window};
 use ordeal_output::checks::{Check, Checks};
@@ -204,7 +204,7 @@ pub fn reload(mut result: RunResult) -> anyhow::Result<Concluded> {
 fn evaluate(facts: &mut RunFacts, check: &RunCheck, required: &Required) -> Checks {
     let mut all = std::mem::take(&mut facts.checks);
     let coverage = &facts.coverage;
-    let evidence = counting_completed(&check.reason, &check.report);
+    let evidence = counting_completed(&check.reason, check.report.counts);
     checks::of_histories(&mut all, check, &evidence, facts.broke_off);
     checks::of_assertions(&mut all, coverage);
     if let Some(commands) = &coverage.commands {
@@ -265,7 +265,7 @@ fn sentence(verdict: RunVerdict, check: &RunCheck, first: Option<&Problem>) -> S
         (RunVerdict::Unsafe | RunVerdict::NotJudged, Some(first)) => words::full_stop(&first.text),
         (RunVerdict::NotJudged, None) => words::full_stop(NO_COMPLETED_OPERATIONS),
         (RunVerdict::Valid, _) => {
-            words::full_stop(&check.headline_with(&counting_completed(&check.reason, &check.report)))
+            words::full_stop(&check.headline_with(&counting_completed(&check.reason, check.report.counts)))
         }
         _ => words::full_stop(&check.headline()),
     }
@@ -317,11 +317,14 @@ fn summarize(
 }
 
 /// A checker counts all that it was given, but an operation that did not complete shows next to nothing.
-fn counting_completed(sentence: &str, report: &Report) -> String {
-    ["operations", "transactions"].iter().fold(sentence.to_owned(), |sentence, noun| {
-        let (all, completed) = (report.counts.operations, report.counts.ok);
-        sentence.replacen(&format!(" {all} {noun}"), &format!(" {completed} completed {noun}"), 1)
-    })
+fn counting_completed(reason: &str, counts: Counts) -> String {
+    // A space marks the start of the number, which may also be the start of the reason.
+    let mut text = format!(" {reason}");
+    for noun in ["operations", "transactions"] {
+        let all = format!(" {} {noun}", counts.operations);
+        text = text.replacen(&all, &format!(" {} completed {noun}", counts.ok), 1);
+    }
+    text.split_off(1)
 }
 
 /// Returns the warnings that accompany the verdict.
@@ -378,4 +381,21 @@ fn fault_counts(plan: &Plan, events: &[Event], spans: &[FaultSpan]) -> Vec<Fault
         FaultCount { kind, planned, verified, undone, missed }
     });
     counts.filter(|count| count.planned > 0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_evidence_counts_only_completed_operations() {
+        let counts = Counts { operations: 12, ok: 9, ..Counts::default() };
+        for (reason, expected) in [
+            ("12 operations on 2 keys", "9 completed operations on 2 keys"),
+            ("the history of 12 transactions", "the history of 9 completed transactions"),
+            ("112 operations", "112 operations"),
+        ] {
+            assert_eq!(counting_completed(reason, counts), expected);
+        }
+    }
 }
