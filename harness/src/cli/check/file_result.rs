@@ -77,6 +77,9 @@ pub(super) struct FileResult {
     /// Whether the violations are of a model that does not require linearizability.
     #[serde(skip)]
     has_violations: bool,
+    /// Whether the reason is that of a program which the flags name.
+    #[serde(skip)]
+    is_of_program: bool,
     #[serde(skip)]
     run: Option<RunDir>,
 }
@@ -103,6 +106,7 @@ impl FileResult {
             anomalies_count: found
                 .unwrap_or(analysis.violations.len().max((verdict == RunVerdict::NotLinearizable).into())),
             diagnosis: None,
+            is_of_program: subject.program.is_some(),
             run: subject.run.clone(),
             failing: Vec::new(),
             promises: None,
@@ -248,12 +252,11 @@ impl FileResult {
         }
     }
 
-    /// Whether the run found the same anomaly first. An earlier release may have worded its faults differently.
+    /// Whether the run blamed the same operations. An earlier release may have worded their faults differently.
     fn has_first_anomaly_of(&self, summary: &Summary) -> bool {
-        let (Some(found), Some(stored)) = (self.anomalies.first(), summary.anomalies.first()) else {
-            return false;
-        };
-        found.kind == stored.kind && found.operations == stored.operations
+        !self.is_of_program
+            && !self.counterexample.is_empty()
+            && summary.anomalies.first().is_some_and(|first| first.operations == self.counterexample)
     }
 }
 
