@@ -15,6 +15,7 @@ use ordeal_lab::disk::image::Image;
 use ordeal_system::System;
 
 use crate::environment::Purpose;
+use crate::liveness::Liveness;
 use crate::processes::KILL_TIME_MAX;
 use crate::supervisor::markers;
 use crate::{Cluster, ClusterConfig, Crash, StartOptions};
@@ -65,7 +66,7 @@ impl ClusterCopy {
 
     pub fn start_exited(&self) -> anyhow::Result<()> {
         for (node, process) in self.0.processes().all() {
-            if process.has_failed_late() {
+            if process.liveness() == Liveness::Exited {
                 self.0.supervisor().spawn(node, false)?;
             }
         }

@@ -233,7 +233,7 @@ impl NodeDisks {
         let node = process.node();
         self.get(node)?.clear_faults();
         process.withdraw_allowance(ExitAllowance::Disk);
-        if process.has_failed_stop() {
+        if process.liveness().is_excused_exit() {
             return Ok(None);
         }
         let applied = self.env.now_ns();

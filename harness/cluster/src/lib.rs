@@ -27,6 +27,7 @@ mod freeze;
 mod guest;
 mod launcher;
 mod limits;
+mod liveness;
 mod log;
 mod log_files;
 mod membership;

@@ -116,7 +116,7 @@ impl Limits {
         let applied = self.env.now_ns();
         if limited.is_some() {
             process.withdraw_allowance(ExitAllowance::Resources);
-            if process.has_failed_stop() {
+            if process.liveness().is_excused_exit() {
                 return supervisor.restart(&process);
             }
         }

@@ -18,6 +18,7 @@ use ordeal_output::secrets;
 use crate::disks::NodeDisks;
 use crate::environment::Environment;
 use crate::freeze::Frozen;
+use crate::liveness::Observation;
 use crate::log::NodeLog;
 use crate::observe::Release;
 use crate::per_node::PerNode;
@@ -167,8 +168,9 @@ impl Processes {
         self.all().into_keys().filter(|&node| !self.env.is_spare(node)).collect()
     }
 
-    pub(crate) fn has_crashed(&self, node: NodeId) -> bool {
-        matches!(self.state(node), NodeState::Crashed { .. })
+    /// An unknown node counts as one that has never started.
+    pub(crate) fn observe(&self, node: NodeId) -> Observation {
+        self.processes.find(node).map(|process| process.observe()).unwrap_or_default()
     }
 
     /// Runs `work` with the action lock of a node.

@@ -31,7 +31,7 @@ pub use ordeal_base::text::{printable, quote_tail};
 use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveStage, NodeId, ReadLevel};
 use ordeal_history::{Call, Outcome};
 
-pub use self::capabilities::{Capabilities, Copies, Feature, NodeRole};
+pub use self::capabilities::{Capabilities, Copies, Feature, NodeRole, ToleratedExits};
 pub use self::clients::{KeyValueClient, RoundRobin, Routing};
 pub use self::diagnostic::{Diagnostic, NodeAccess};
 pub use self::external::ExternalSystem;

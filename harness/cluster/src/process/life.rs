@@ -10,6 +10,7 @@ use ordeal_base::node_id::NodeId;
 use super::{Watchers, single};
 use crate::NodeState;
 use crate::crash::Crash;
+use crate::liveness::{Liveness, Observation};
 
 /// How long any node may take for an exit that it began just before a fault ended.
 const EXIT_LAG_MAX: Duration = Duration::from_secs(2);
@@ -101,6 +102,34 @@ impl Life {
             self.crashes.len() - 1
         });
         &mut self.crashes[at]
+    }
+
+    pub(super) fn liveness(&self) -> Liveness {
+        let current = &self.current;
+        // Nothing ends these two, and so nothing would restart the node.
+        let is_lasting =
+            |it: &ExitAllowance| matches!(it, ExitAllowance::FailedSync | ExitAllowance::Restarts);
+        match self.state {
+            NodeState::Up { .. } | NodeState::Paused { .. } => Liveness::Running,
+            _ if current.hung => Liveness::Hung,
+            NodeState::Crashed { .. } => Liveness::Crashed,
+            NodeState::Down if !current.failed_stop => Liveness::Stopped,
+            NodeState::Down if current.allowances.iter().all(is_lasting) => Liveness::Exited,
+            NodeState::Down => Liveness::Faulted,
+        }
+    }
+
+    pub(super) fn observe(&self) -> Observation {
+        let current = &self.current;
+        Observation {
+            liveness: self.liveness(),
+            uptime: if current.ended.is_none() { current.started.map(|at| at.elapsed()) } else { None },
+            exited_after: self.exited_after,
+            crashed_after: self.crashed_after.clone(),
+            last_crash: self.crashes.iter().map(|crash| crash.at).max(),
+            is_discarded: current.allowances.contains(&ExitAllowance::Discarded),
+            is_corrupted: self.corrupted,
+        }
     }
 
     pub(super) fn is_exit_allowed(&self) -> bool {

@@ -34,6 +34,7 @@ use super::log_files::LogFiles;
 use super::proof::{self, Threads};
 use super::tree::ProcessTree;
 use super::{NodeState, describe_state};
+use crate::liveness::{Liveness, Observation};
 use crate::observe::Hub;
 
 /// How long to wait for a dead node's pipes to drain. Only a surviving child can hold them open.
@@ -138,26 +139,12 @@ impl Process {
         self.life.locked().crashes.clone()
     }
 
-    /// Returns how long each of its latest starts lasted, as far back as all of them ended in a crash.
-    pub(super) fn crashed_after(&self) -> Vec<Duration> {
-        self.life.locked().crashed_after.clone()
+    pub(super) fn observe(&self) -> Observation {
+        self.life.locked().observe()
     }
 
-    /// Returns whether it has been running for `least`, and for clearly longer than the last start, if that failed.
-    pub(super) fn has_stayed_up(&self, least: Duration) -> bool {
-        let life = self.life.locked();
-        let needed = least.max((2 * life.exited_after).min(life.exited_after + least));
-        life.current.ended.is_none() && life.current.started.is_some_and(|at| at.elapsed() >= needed)
-    }
-
-    /// Returns whether it was killed because it never became ready.
-    pub(super) fn has_hung(&self) -> bool {
-        self.life.locked().current.hung
-    }
-
-    /// Returns whether it was removed from the cluster, or runs on outdated files.
-    pub(super) fn is_discarded(&self) -> bool {
-        self.life.locked().current.allowances.contains(&ExitAllowance::Discarded)
+    pub(super) fn liveness(&self) -> Liveness {
+        self.life.locked().liveness()
     }
 
     pub(super) fn state(&self) -> NodeState {
@@ -413,22 +400,6 @@ impl Process {
     /// Returns whether an injected fault allows the node to exit now.
     pub(super) fn is_exit_allowed(&self) -> bool {
         self.life.locked().is_exit_allowed()
-    }
-
-    /// Returns whether the node is down because it exited over an injected fault.
-    pub(super) fn has_failed_stop(&self) -> bool {
-        self.life.locked().current.failed_stop
-    }
-
-    /// Returns whether the node exited over a fault that has since been cleared, so that nothing will restart
-    /// it.
-    pub(super) fn has_failed_late(&self) -> bool {
-        let current = &self.life.locked().current;
-        current.failed_stop
-            && current
-                .allowances
-                .iter()
-                .all(|it| matches!(it, ExitAllowance::FailedSync | ExitAllowance::Restarts))
     }
 
     pub(super) fn set_paused(&self, paused: bool) {

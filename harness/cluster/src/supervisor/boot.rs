@@ -12,8 +12,9 @@ use ordeal_lab::machine::Root;
 use ordeal_system::external::child::Group;
 use ordeal_system::external::output::Output;
 use ordeal_system::external::{Condition, write_all};
-use ordeal_system::{ExternalSystem, System};
+use ordeal_system::{ExternalSystem, System, ToleratedExits};
 
+use super::policy::Event;
 use super::ports::{ClosedPorts, PortWait};
 use super::{READY_INTERVAL, RETRY_PAUSE, Stage, Supervisor};
 use crate::environment::Purpose;
@@ -139,7 +140,7 @@ impl<'a> Boot<'a> {
             self.outcome.closed_ports.await_inherited(roles, env, system, &supervisor.waits, give_up);
         }
         for &node in &self.nodes {
-            supervisor.starts.known(node).retry.note_ready(system, &supervisor.processes.known(node));
+            supervisor.report(node, Event::ClusterReady { has_ready_probe: system.has_ready_probe(node) });
         }
         // Commands first wait for a report of set-up, and the nodes have that time too.
         if !system.runs_commands() {
@@ -191,8 +192,7 @@ impl<'a> Boot<'a> {
             {
                 // A node may hang in its recovery, or wait for one that has crashed.
                 let is_decided = |node: &NodeId| {
-                    supervisor.processes.has_crashed(*node)
-                        || self.reached.get(node) == Some(&Condition::Ready)
+                    supervisor.has_crashed(*node) || self.reached.get(node) == Some(&Condition::Ready)
                 };
                 ensure!(supervisor.may_start_partly(), "{error}");
                 if !self.nodes.iter().any(is_decided) {
@@ -240,7 +240,7 @@ impl<'a> Boot<'a> {
     fn poll_node(&mut self, node: NodeId) -> Option<Obstacle> {
         let Boot { supervisor, system, .. } = *self;
         let process = supervisor.processes.known(node);
-        if self.reached[&node] != Condition::Started || supervisor.processes.has_crashed(node) {
+        if self.reached[&node] != Condition::Started || supervisor.has_crashed(node) {
             return None;
         }
         if let Some(ports) = self.ports.get_mut(&node) {
@@ -299,7 +299,7 @@ impl<'a> Boot<'a> {
             describe(status),
             quote_tail(&output())
         );
-        ensure!(self.system.tolerated_exits(node).0, failure);
+        ensure!(self.system.tolerated_exits(node) != ToleratedExits::Never, failure);
         std::thread::sleep(RETRY_PAUSE);
         job.process = Job::spawn(self.system.version_of(node), node, &job.output)?;
         Ok(Some(Obstacle { subject: format!("{label} to succeed"), error: Some(failure) }))
@@ -338,7 +338,7 @@ impl<'a> Boot<'a> {
     fn is_partial(&self) -> bool {
         let supervisor = self.supervisor;
         let is_missing =
-            |&node: &NodeId| supervisor.processes.has_crashed(node) || supervisor.check_ready(node).is_err();
+            |&node: &NodeId| supervisor.has_crashed(node) || supervisor.check_ready(node).is_err();
         supervisor.may_start_partly() && self.nodes.iter().any(is_missing)
     }
 
@@ -352,7 +352,7 @@ impl<'a> Boot<'a> {
     /// Checks that every node that has not crashed has completed its steps.
     fn check_after_start(&self) -> anyhow::Result<()> {
         for (node, start) in self.supervisor.starts.all() {
-            if !self.supervisor.processes.has_crashed(node) {
+            if !self.supervisor.has_crashed(node) {
                 start.after_start.check(node)?;
             }
         }

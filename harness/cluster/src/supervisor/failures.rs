@@ -1,7 +1,6 @@
 //! Keeps a cluster going after a node has failed, so that one failure does not hide the next.
 //!
-//! A node that crashed is restarted, as a service manager would do it. One that keeps crashing, or that does not
-//! recover, is *lost*: nothing starts it again, and nothing more is expected of it, unless the run replaces it.
+//! `policy` decides which nodes are restarted, and which are lost.
 
 use std::time::{Duration, Instant};
 
@@ -10,56 +9,34 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 
 use super::Supervisor;
-use crate::process::{ExitAllowance, Process};
-use crate::{Action, NodeState, roles_of};
+use super::policy::{Event, Policy, Repair};
+use crate::liveness::Liveness;
+use crate::process::ExitAllowance;
+use crate::{Action, roles_of};
 
-/// A node is lost when this many restarts in a row have crashed early.
-const EARLY_CRASHES_MAX: usize = 2;
-/// A crash is early within this time of the start, on top of twice the time of the first start.
-const EARLY: Duration = Duration::from_secs(2);
 /// How long a node may take to exit after an action has failed on it.
 const EXIT_TIME_MAX: Duration = Duration::from_secs(1);
-
-/// Whether the run has given up on a node. It only ever moves down this list, until the node is replaced.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Standing {
-    #[default]
-    Expected,
-    /// It has failed, and is never started again.
-    Lost,
-    /// The same, because a step of the harness has failed and not the node.
-    Abandoned,
-}
 
 impl Supervisor {
     /// Restarts the nodes that have crashed, or that exited over a fault which has ended. With `is_healed` no fault is
     /// active, so any other node that is down starts too. A start that ends in a crash is no error.
     pub fn restart_failed(&self, is_healed: bool) -> anyhow::Result<()> {
-        for (node, process) in self.processes.all() {
-            let is_wanted = || match process.state() {
-                _ if self.is_lost(node) => false,
-                // Its files are about to be replaced, and a start on them could only fail again.
-                _ if process.is_discarded() => false,
-                NodeState::Crashed { .. } => true,
-                NodeState::Down if process.has_hung() || process.has_failed_late() => true,
-                NodeState::Down => is_healed && self.expected_nodes().contains(&node),
-                NodeState::Up { .. } | NodeState::Paused { .. } => false,
-            };
-            if !is_wanted() {
+        for node in self.processes.all().into_keys() {
+            let repair = || self.ask(node, |policy, seen| policy.repair(seen, self.start_time(), is_healed));
+            if repair().is_none() {
                 continue;
             }
             let since = Instant::now();
             let started = self.processes.with_lock(node, |process| {
                 // Another thread may have restarted it.
-                if !is_wanted() {
-                    return Ok(Default::default());
+                match repair() {
+                    Some(Repair::Restart) => _ = self.restart(process)?,
+                    Some(Repair::GiveUp) => self.mark_lost(node),
+                    None => {}
                 }
-                if self.keeps_failing(process) {
-                    self.mark_lost(node);
-                }
-                self.restart(process)
+                Ok(())
             });
-            if started.is_err() && !self.has_failed(node, since) {
+            if started.is_err() && !self.is_to_blame(node, since) {
                 self.mark_lost(node);
                 started.with_context(|| format!("a node did not restart: start {node}"))?;
             }
@@ -69,10 +46,8 @@ impl Supervisor {
 
     /// Returns whether a node is down after an exit that is no crash, and waits to be restarted.
     pub fn has_permitted_exit(&self) -> bool {
-        self.processes
-            .all()
-            .into_iter()
-            .any(|(node, process)| process.has_failed_late() && !self.is_lost(node))
+        let liveness = |node| self.ask(node, |policy, seen| policy.liveness(seen, self.start_time()));
+        self.processes.all().into_keys().any(|node| liveness(node) == Liveness::Exited)
     }
 
     /// Notes that a node does not work yet. It may be shutting down over a fault that allowed that.
@@ -92,12 +67,12 @@ impl Supervisor {
     }
 
     pub fn mark_lost(&self, node: NodeId) {
-        self.demote(node, Standing::Lost);
+        self.report(node, Event::Failed);
     }
 
     /// Expects a lost node to work again, because it has rejoined with new files.
     pub fn reinstate(&self, node: NodeId) {
-        *self.starts.known(node).standing.locked() = Standing::Expected;
+        self.report(node, Event::Replaced);
     }
 
     pub fn lost(&self) -> Vec<NodeId> {
@@ -106,7 +81,7 @@ impl Supervisor {
 
     /// Returns whether a node was lost because its restarts kept ending early.
     pub fn keeps_exiting(&self, node: NodeId) -> bool {
-        self.standing(node) == Standing::Lost && self.keeps_failing(&self.processes.known(node))
+        self.ask(node, |policy, seen| policy.is_lost_at_start(seen, self.start_time()))
     }
 
     /// Returns whether a majority of each role is not lost.
@@ -118,13 +93,9 @@ impl Supervisor {
 
     /// Returns the nodes that must work while no fault is active.
     pub fn expected_nodes(&self) -> Vec<NodeId> {
-        let is_exempt = |node: NodeId| {
-            let process = self.processes.known(node);
-            self.is_lost(node)
-                || process.is_discarded()
-                || (process.is_corrupted() && !self.env.capabilities.repairs_damage)
-        };
-        self.processes.nodes().into_iter().filter(|&node| !is_exempt(node)).collect()
+        let mut nodes = self.processes.nodes();
+        nodes.retain(|&node| self.ask(node, Policy::is_expected));
+        nodes
     }
 
     /// Returns whether the failure of one of its nodes explains why an action that began at `since` has failed.
@@ -133,44 +104,33 @@ impl Supervisor {
         let is_exiting = |&node: &NodeId| {
             let has_ended =
                 self.processes.get(node).is_ok_and(|process| process.wait_for_end(EXIT_TIME_MAX).is_some());
-            has_ended && self.has_failed(node, since)
+            has_ended && self.is_to_blame(node, since)
         };
-        let has_failed = |&node: &NodeId| self.has_failed(node, since) || self.processes.has_crashed(node);
-        self.env.capabilities.recovers && (nodes.iter().any(has_failed) || nodes.iter().any(is_exiting))
+        let explains = |&node: &NodeId| self.is_to_blame(node, since) || self.has_crashed(node);
+        self.env.capabilities.recovers && (nodes.iter().any(explains) || nodes.iter().any(is_exiting))
     }
 
     /// Returns whether any node is lost, or has crashed since that time.
     pub fn has_any_failed(&self, since: Instant) -> bool {
-        self.starts.all().into_keys().any(|node| self.has_failed(node, since))
+        self.starts.all().into_keys().any(|node| self.is_to_blame(node, since))
     }
 
     /// Gives up on a node after an error of the harness. Unlike a failure of the node, that excuses no error.
     pub(crate) fn abandon(&self, node: NodeId) {
-        self.demote(node, Standing::Abandoned);
+        self.report(node, Event::Abandoned);
     }
 
     pub(super) fn is_lost(&self, node: NodeId) -> bool {
-        self.standing(node) != Standing::Expected
+        self.starts.find(node).is_some_and(|start| start.policy.locked().is_given_up())
     }
 
-    fn standing(&self, node: NodeId) -> Standing {
-        self.starts.find(node).map_or(Standing::Expected, |start| *start.standing.locked())
+    pub(super) fn has_crashed(&self, node: NodeId) -> bool {
+        self.processes.observe(node).liveness == Liveness::Crashed
     }
 
-    fn demote(&self, node: NodeId, new: Standing) {
-        let start = self.starts.known(node);
-        let mut standing = start.standing.locked();
-        *standing = new.max(*standing);
-    }
-
-    fn has_failed(&self, node: NodeId, since: Instant) -> bool {
-        self.standing(node) == Standing::Lost
-            || self.processes.crashes().iter().any(|crash| crash.node == node && crash.at >= since)
-    }
-
-    fn keeps_failing(&self, process: &Process) -> bool {
-        let restarts = process.crashed_after().into_iter().skip(1).rev();
-        process.has_hung()
-            || restarts.take_while(|time| *time < EARLY + 2 * self.start_time()).count() >= EARLY_CRASHES_MAX
+    /// An action may name a node that is not in the cluster.
+    fn is_to_blame(&self, node: NodeId, since: Instant) -> bool {
+        let seen = self.processes.observe(node);
+        self.starts.find(node).is_some_and(|start| start.policy.locked().is_to_blame(&seen, since))
     }
 }

@@ -14,16 +14,17 @@
 //! Before the clients start, it also waits for the nodes that may retry their start to `settle`.
 //! A restart may wait for peers too. The recovery check gives it the whole start timeout once they are back.
 //!
-//! `boot` orders the first starts of a system file, and `failures` has the methods for nodes that have failed. A node's
-//! [`Start`] holds all that is known of its starts. Only `markers` stores anything.
+//! `policy` decides, without I/O, which exits are allowed and which nodes start again. `boot` orders the first starts of
+//! a system file, and `failures` has the methods for nodes that have failed. A node's [`Start`] holds all that is known
+//! of its starts. Only `markers` stores anything.
 
 mod after_start;
 mod boot;
 mod failed_start;
 mod failures;
 pub(crate) mod markers;
+mod policy;
 mod ports;
-mod retry;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -39,19 +40,19 @@ use ordeal_lab::clocks::Speed;
 use ordeal_lab::{LabKind, directory};
 use ordeal_output::waits::Waits;
 use ordeal_system::external::write_all;
-use ordeal_system::{ExternalSystem, MaelstromSystem};
+use ordeal_system::{ExternalSystem, MaelstromSystem, ToleratedExits};
 
 use self::after_start::AfterStart;
 use self::boot::Boot;
 pub(crate) use self::boot::BootOutcome;
 pub use self::failed_start::FailedStart;
-use self::failures::Standing;
-use self::retry::Retry;
+use self::policy::{BootExit, Command, Event, Policy, Rules, StartProgress};
 use crate::environment::{Environment, Purpose};
 use crate::launcher::Launcher;
+use crate::liveness::Observation;
 use crate::observe::Phase;
 use crate::per_node::PerNode;
-use crate::process::{Process, describe};
+use crate::process::{ExitAllowance, Process, describe};
 use crate::processes::{KILL_TIME_MAX, at_once};
 use crate::{NodeDisks, NodeState, Processes, Verification, describe_state};
 
@@ -100,13 +101,11 @@ struct Booted {
 }
 
 /// The state of one node's starts.
-#[derive(Default)]
 struct Start {
     /// Whether its init steps have succeeded.
     is_initialized: Mutex<bool>,
-    retry: Retry,
+    policy: Mutex<Policy>,
     after_start: AfterStart,
-    standing: Mutex<Standing>,
     /// The time of each start.
     times_ns: Mutex<Vec<u64>>,
 }
@@ -157,9 +156,18 @@ impl Supervisor {
     pub fn is_listening(&self, node: NodeId) -> bool {
         // The start of any other node has waited for that.
         let Some(system) = self.env.system.external() else { return true };
-        let accepts =
-            || self.env.address(node).is_some_and(|address| system.is_listening(node, address.ip()));
-        self.starts.known(node).retry.has_started(system, &self.processes.known(node), accepts)
+        match self.ask(node, Policy::start_progress) {
+            StartProgress::Started => true,
+            StartProgress::Starting => false,
+            StartProgress::AskPorts => {
+                let accepts =
+                    self.env.address(node).is_some_and(|address| system.is_listening(node, address.ip()));
+                if accepts {
+                    self.report(node, Event::Listening);
+                }
+                accepts
+            }
+        }
     }
 
     /// Runs a node's readiness probe once, if it has one.
@@ -182,14 +190,15 @@ impl Supervisor {
         for (node, process) in self.processes.all() {
             let Err(error) = process.check_alive(Duration::ZERO) else { continue };
             let has_finished = process.wait_for_end(Duration::ZERO).is_some_and(|status| status.success());
-            let (_, may_exit) = system.tolerated_exits(node);
-            if process.has_failed_stop() && (may_exit || !has_finished) {
-                std::thread::sleep(RETRY_PAUSE);
-                self.spawn(node, false)?;
-                continue;
-            }
-            if self.processes.has_crashed(node) && self.may_start_partly() {
-                continue;
+            let may_start_partly = self.may_start_partly();
+            match self.ask(node, |policy, seen| policy.boot_exit(seen, has_finished, may_start_partly)) {
+                BootExit::Respawn => {
+                    std::thread::sleep(RETRY_PAUSE);
+                    self.spawn(node, false)?;
+                    continue;
+                }
+                BootExit::LeaveOut => continue,
+                BootExit::FailBoot => {}
             }
             let hint = match has_finished && self.env.capabilities.roles.len() > 1 {
                 _ if self.env.purpose == Purpose::ExistingLocal && !has_finished => {
@@ -211,7 +220,7 @@ impl Supervisor {
     /// one still exits after the start timeout. Call it just before the clients start.
     pub fn await_settled(&self, system: &ExternalSystem, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
         let mut nodes = self.processes.nodes();
-        nodes.retain(|&node| self.starts.known(node).retry.is_settling());
+        nodes.retain(|&node| self.starts.known(node).policy.locked().is_settling());
         let wait = self.waits.begin("the nodes to stay up");
         while let Some(&node) = nodes.iter().find(|&&node| !self.has_settled(system, node) && !give_up()) {
             wait.set(&format!("{} to stay up", system.label(node)));
@@ -219,7 +228,7 @@ impl Supervisor {
             std::thread::sleep(READY_INTERVAL);
         }
         for node in nodes {
-            self.starts.known(node).retry.note_settled(system, &self.processes.known(node));
+            self.report(node, Event::Settled);
         }
         Ok(())
     }
@@ -333,8 +342,21 @@ impl Supervisor {
     }
 
     pub(crate) fn add(&self, node: NodeId) {
-        let is_initialized = Mutex::new(markers::is_initialized(&self.env.dir, node));
-        self.starts.insert(node, Start { is_initialized, ..Start::default() });
+        let system = self.env.system.external();
+        let rules = Rules {
+            exits: system.map_or(ToleratedExits::Never, |system| system.tolerated_exits(node)),
+            has_ports: system.is_some_and(|system| system.has_ports(node)),
+            start_timeout: self.env.capabilities.start_timeout,
+            repairs_damage: self.env.capabilities.repairs_damage,
+            is_spare: self.env.is_spare(node),
+        };
+        let start = Start {
+            is_initialized: Mutex::new(markers::is_initialized(&self.env.dir, node)),
+            policy: Mutex::new(Policy::new(rules)),
+            after_start: AfterStart::default(),
+            times_ns: Mutex::default(),
+        };
+        self.starts.insert(node, start);
     }
 
     pub(crate) fn remove(&self, node: NodeId) {
@@ -497,7 +519,7 @@ impl Supervisor {
         let bootstrap = self.is_new();
         if let Some(system) = self.env.system.external() {
             self.write_upgraded_files(system, node)?;
-            start.retry.allow(system, &process);
+            self.report(node, Event::Spawning);
             self.launcher.mount_root(system, node)?;
         }
         let mut commands = self.launcher.processes(node, bootstrap)?;
@@ -543,6 +565,25 @@ impl Supervisor {
         change(&self.disks.writable_data_dir(node)).inspect_err(|_| self.abandon(node))
     }
 
+    /// Reports an event to a node's policy, and carries out its command.
+    fn report(&self, node: NodeId, event: Event) {
+        let process = self.processes.known(node);
+        let seen = process.observe();
+        let command = self.starts.known(node).policy.locked().step(event, &seen, Instant::now());
+        match command {
+            Some(Command::AllowExit) => process.allow_exit_after_next_start(ExitAllowance::Restarts),
+            Some(Command::AllowExitBriefly) => process.withdraw_allowance(ExitAllowance::Restarts),
+            Some(Command::ForbidExit) => process.expect_to_stay(),
+            None => {}
+        }
+    }
+
+    /// Puts a question to a node's policy, with the present state of its processes.
+    fn ask<T>(&self, node: NodeId, question: impl FnOnce(&Policy, &Observation) -> T) -> T {
+        let seen = self.processes.observe(node);
+        question(&self.starts.known(node).policy.locked(), &seen)
+    }
+
     fn is_new(&self) -> bool {
         *self.stage.locked() == Stage::New
     }
@@ -554,15 +595,14 @@ impl Supervisor {
     /// Returns whether the start of the cluster may go on without the nodes that have failed.
     fn may_start_partly(&self) -> bool {
         self.env.purpose == Purpose::ExistingLocal
-            && self.processes.nodes().into_iter().any(|node| !self.processes.has_crashed(node))
+            && self.processes.nodes().into_iter().any(|node| !self.has_crashed(node))
     }
 
     fn has_settled(&self, system: &ExternalSystem, node: NodeId) -> bool {
-        if self.processes.has_crashed(node) && self.may_start_partly() {
+        if self.has_crashed(node) && self.may_start_partly() {
             return true;
         }
-        (system.has_ports(node) && self.is_listening(node))
-            || retry::has_stayed_up(system, &self.processes.known(node))
+        (system.has_ports(node) && self.is_listening(node)) || self.ask(node, Policy::has_stayed_up)
     }
 
     /// Starts one node of a running cluster, and returns the evidence that it runs.
@@ -613,14 +653,15 @@ impl Supervisor {
         let address = self.env.address(node).context("the node has no address")?;
         let limit = (2 * self.start_time()).clamp(LISTEN_TIME_BOUNDS.0, LISTEN_TIME_BOUNDS.1);
         let deadline = Instant::now() + limit;
-        let is_silent = retry::allow_late(system, process);
+        self.report(node, Event::Restarting);
+        let is_silent = self.starts.known(node).policy.locked().is_silent();
         while !is_silent && Instant::now() < deadline && !self.env.hub.interrupts_start(node) {
             if system.is_listening(node, address.ip()) {
-                self.starts.known(node).retry.note_started(system, process);
+                self.report(node, Event::Listening);
                 break;
             }
             if let Err(error) = process.check_alive(LISTEN_INTERVAL) {
-                if !(process.has_failed_late() && system.tolerated_exits(node).0) {
+                if !self.ask(node, Policy::repeats_restart) {
                     return Err(FailedStart::mark(error));
                 }
                 std::thread::sleep(RETRY_PAUSE);

@@ -17,7 +17,7 @@ use super::output::Output;
 use super::roles::Condition;
 use super::template::Scope;
 use super::{ExternalSystem, child, hosts_of};
-use crate::Place;
+use crate::{Place, ToleratedExits};
 
 impl ExternalSystem {
     /// Binds the system to a cluster, given any node's place. External clients will log into `dir`.
@@ -95,15 +95,15 @@ impl ExternalSystem {
         self.file_of(node).start_in_order || !self.prerequisites(node).is_empty()
     }
 
-    /// Returns whether an exit is no crash: before the node's start has succeeded, and at any time.
-    pub fn tolerated_exits(&self, node: NodeId) -> (bool, bool) {
+    pub fn tolerated_exits(&self, node: NodeId) -> ToleratedExits {
         let file = self.file_of(node);
-        (file.retries_start || file.may_exit, file.may_exit)
-    }
-
-    /// Returns whether the success of a node's start decides if its exit is a crash.
-    pub fn exits_only_at_start(&self, node: NodeId) -> bool {
-        self.tolerated_exits(node) == (true, false)
+        if file.may_exit {
+            ToleratedExits::Always
+        } else if file.retries_start {
+            ToleratedExits::AtStart
+        } else {
+            ToleratedExits::Never
+        }
     }
 
     pub fn has_ports(&self, node: NodeId) -> bool {
