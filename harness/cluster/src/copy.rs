@@ -47,10 +47,8 @@ impl ClusterCopy {
         cluster.supervisor().assume_booted(start_time);
         for (node, image) in images {
             let mut image = image.clone();
-            if let Some(system) = cluster.system().external() {
-                for path in system.version_of(*node).lock_files(*node) {
-                    image.remove(Path::new(path));
-                }
+            for path in cluster.system().hosting().settings(*node).lock_files {
+                image.remove(Path::new(&path));
             }
             cluster.disks().adopt(*node, image.mount(&cluster.data_dir(*node), false)?);
         }

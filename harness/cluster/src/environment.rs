@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ordeal_base::node_id::NodeId;
 use ordeal_lab::Lab;
-use ordeal_system::{Capabilities, System};
+use ordeal_system::{Capabilities, NodeSettings, System};
 
 use crate::observe::Hub;
 
@@ -42,6 +42,10 @@ impl Environment {
 
     pub(crate) fn is_spare(&self, node: NodeId) -> bool {
         self.spares.contains(&node)
+    }
+
+    pub(crate) fn settings(&self, node: NodeId) -> NodeSettings {
+        self.system.hosting().settings(node)
     }
 
     pub(crate) fn node_dir(&self, node: NodeId) -> PathBuf {

@@ -11,8 +11,8 @@ use ordeal_base::threads::Lock;
 use ordeal_lab::machine::Root;
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_lab::stalls::GO_VARIABLES;
+use ordeal_system::Place;
 use ordeal_system::external::NodeProcess;
-use ordeal_system::{ExternalSystem, Place};
 
 use crate::environment::Environment;
 use crate::log_files::LogFiles;
@@ -95,26 +95,18 @@ impl Launcher {
 
     /// Returns a node's processes, the main one first. `bootstrap` marks a cluster's first start.
     pub(crate) fn processes(&self, node: NodeId, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
-        if let Some(system) = self.env.system.external() {
-            return system.version_of(node).starting_processes(&self.place(node), bootstrap);
-        }
-        let command = self.env.system.command(&self.place(node));
-        Ok(vec![NodeProcess { command, machine: None, non_root: self.env.capabilities.non_root }])
+        self.env.system.processes(&self.place(node), bootstrap)
     }
 
     /// Returns a process that runs a user's command beside a node. `words` is not empty.
     pub(crate) fn process_in(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]);
-        let Some(system) = self.env.system.external() else {
-            command.current_dir(self.env.node_dir(node));
-            return Ok(NodeProcess { command, machine: None, non_root: false });
-        };
-        if system.image_of(node).is_some() {
-            self.mount_root(system, node)?;
-            return system.exec_process(node, words);
+        self.mount_root(node)?;
+        if let Some(process) = self.env.system.hosting().process_beside(&self.place(node), words)? {
+            return Ok(process);
         }
-        system.beside_main(&self.place(node), command)
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).current_dir(self.env.node_dir(node));
+        Ok(NodeProcess { command, machine: None, non_root: false })
     }
 
     /// Adds the variables that let the other threads of a Go program run during a stall.
@@ -135,19 +127,18 @@ impl Launcher {
 
     /// Returns the files, besides its standard output and error, to which a node logs.
     pub(crate) fn log_files(&self, node: NodeId) -> anyhow::Result<Option<LogFiles>> {
-        let Some(system) = self.env.system.external() else { return Ok(None) };
-        let paths = system.version_of(node).log_paths(&self.place(node))?;
+        let paths = self.env.system.hosting().log_paths(&self.place(node))?;
         if paths.is_empty() {
             return Ok(None);
         }
         Ok(Some(LogFiles::new(&paths, self.disks.find(node).map(|disk| disk.view()))))
     }
 
-    /// Gives a node the root of its image, unless it has that.
-    pub(crate) fn mount_root(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<()> {
+    /// Gives a node that runs an image the root of that image, unless it has it.
+    pub(crate) fn mount_root(&self, node: NodeId) -> anyhow::Result<()> {
         let root = self.roots.get(node)?;
         let mut root = root.locked();
-        if let Some(image) = system.version_of(node).image_of(node)
+        if let Some(image) = self.env.system.hosting().image(node)
             && root.as_ref().is_none_or(|root| !root.is_of(&image.root))
         {
             *root = None;

@@ -76,7 +76,7 @@ impl SingleNode {
     /// Waits for the ready line of a node that prints one. Clients of other nodes have to retry.
     pub fn await_ready_line(&self) -> anyhow::Result<()> {
         let Some(stdout) = self.stdout.locked().take() else { return Ok(()) };
-        if self.cluster.system().external().is_none() {
+        if self.cluster.system().readiness().is_none() {
             let address = self.cluster.supervisor().await_address(NODE, &stdout)?;
             self.cluster.lab().listening(NODE, address);
         }

@@ -127,8 +127,8 @@ impl Strays {
 
 /// Returns the patterns of the logs that the harness itself reads, also after their rotation.
 fn log_patterns(system: &dyn System, node: NodeId) -> Vec<WildMatch> {
-    let Some(system) = system.external() else { return Vec::new() };
-    let paths = system.place_of(node).and_then(|place| system.version_of(node).log_paths(&place));
+    let Some(provisioning) = system.provisioning() else { return Vec::new() };
+    let paths = provisioning.place_of(node).and_then(|place| system.hosting().log_paths(&place));
     let pattern = |path| WildMatch::new(&format!("{}*", path_clean::clean(path).display()));
     paths.unwrap_or_default().into_iter().map(pattern).collect()
 }

@@ -102,10 +102,8 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn without_lock_files(&self, mut image: Image) -> Image {
-        if let Some(system) = self.system().external() {
-            for path in system.version_of(NODE).lock_files(NODE) {
-                image.remove(Path::new(path));
-            }
+        for path in self.system().hosting().settings(NODE).lock_files {
+            image.remove(Path::new(&path));
         }
         image
     }

@@ -71,7 +71,7 @@ impl Node<'_> {
             origin,
             give_up,
         };
-        let has_setup = self.system().external().is_some_and(|system| system.has_setup());
+        let has_setup = self.system().bootstrap().has_setup();
         let mut outcome = if has_setup && !restart.is_booted {
             // What clients need may not exist yet.
             restart.history.cut(restart.time_ns, &history, origin)?;

@@ -106,8 +106,7 @@ impl ClusterDirectory {
         let disks = cluster.config().disks;
         let mut options = Options { nodes: Some(result.summary.settings.nodes), ..Options::default() };
         // The other commands take the names of the nodes from this file.
-        if let Some(system) = cluster.system().external() {
-            system.save_private(dir)?;
+        if cluster.system().save_private(dir)? {
             options.system = Some(result.dir.path().join(FILE_NAME).display().to_string());
         }
         let schedule = ScheduleFile::new(dir, options, None)?;

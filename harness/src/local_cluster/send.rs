@@ -249,9 +249,7 @@ impl Sender {
             drop(client);
         }
         // This moves the rest of the client's output into its log.
-        if let Some(file) = self.system.external() {
-            file.client_log_tail();
-        }
+        self.system.client_log_tail();
 
         let (outcome, mut reply) = match &completion {
             Completion::Failed(error) => (Outcome::Fail, json!({"error": self.for_caller(error)})),

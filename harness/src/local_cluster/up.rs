@@ -351,7 +351,7 @@ fn save_system(system: &ExternalSystem, args: &UpArgs, nodes: &[NodeId]) -> anyh
                 .with_context(|| format!("write {}", source.display()))?;
         }
     }
-    system.save_private(&args.dir)
+    system.save_private(&args.dir).map(drop)
 }
 
 fn options(node_bin: Option<PathBuf>, manifest: &ClusterManifest) -> anyhow::Result<OrdealOptions> {

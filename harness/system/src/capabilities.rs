@@ -43,16 +43,6 @@ pub enum Copies {
     AtLeast(u32),
 }
 
-/// When the exit of a node is no crash, because the system relies on a service manager to start it again.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ToleratedExits {
-    #[default]
-    Never,
-    /// Until its start has succeeded.
-    AtStart,
-    Always,
-}
-
 /// The nodes of one kind. They have a quorum and a leader of their own.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

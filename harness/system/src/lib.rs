@@ -2,6 +2,9 @@
 //!
 //! [`ExternalSystem`] is any system that a TOML file describes, and
 //! [`MaelstromSystem`] is a node that was written for Maelstrom.
+//!
+//! A system declares its facts in [`Capabilities`], and its optional behaviour through small traits such as [`Hosting`] and
+//! [`Readiness`]. The defaults describe a node that is one process, starts on an empty directory, and prints a ready line.
 
 #![expect(missing_docs, reason = "private to the workspace")]
 
@@ -12,6 +15,7 @@ mod clients;
 mod diagnostic;
 pub mod external;
 pub mod faults;
+mod hosting;
 pub mod maelstrom;
 pub mod op;
 pub mod python;
@@ -19,7 +23,9 @@ pub mod rotating_file;
 pub mod sdk;
 mod signals;
 pub mod stack_trace;
+mod startup;
 pub mod uncaught;
+mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -31,14 +37,21 @@ pub use ordeal_base::text::{printable, quote_tail};
 use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveStage, NodeId, ReadLevel};
 use ordeal_history::{Call, Outcome};
 
-pub use self::capabilities::{Capabilities, Copies, Feature, NodeRole, ToleratedExits};
+pub use self::capabilities::{Capabilities, Copies, Feature, NodeRole};
 pub use self::clients::{KeyValueClient, RoundRobin, Routing};
 pub use self::diagnostic::{Diagnostic, NodeAccess};
 pub use self::external::ExternalSystem;
+pub use self::hosting::{Hosting, NodeSettings, ToleratedExits};
 pub use self::maelstrom::MaelstromSystem;
 pub use self::sdk::{Assertion, AssertionFailure, Assertions};
 pub use self::signals::FatalSignal;
+pub use self::startup::{Bootstrap, Provisioning, Readiness};
+pub use self::workloads::{WorkloadPrograms, Workloads};
+use crate::external::NodeProcess;
+use crate::external::jobs::JobSettings;
+use crate::external::states::RareState;
 use crate::op::Client;
+use crate::sdk::Reporting;
 
 const NO_SHARDS: &str = "the system cannot migrate shards";
 
@@ -50,6 +63,15 @@ pub trait System: Send + Sync {
     /// Returns the command that runs a node in the foreground. The cluster sets its namespace and captures
     /// its output.
     fn command(&self, place: &Place) -> Command;
+
+    /// Returns the processes of a node that is about to start, the main one first. `bootstrap` marks a cluster's first start.
+    fn processes(&self, place: &Place, _bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
+        Ok(vec![NodeProcess {
+            command: self.command(place),
+            machine: None,
+            non_root: self.capabilities().non_root,
+        }])
+    }
 
     /// Returns the node's address if this line of its stdout announces that it is ready.
     fn ready(&self, line: &str) -> Option<SocketAddr>;
@@ -196,8 +218,63 @@ pub trait System: Send + Sync {
         true
     }
 
-    /// Returns the system file behind this system, if any. The file then decides how nodes are prepared,
-    /// started and probed, in place of [`command`](Self::command) and [`ready`](Self::ready).
+    /// Returns the name of a node or a job in messages.
+    fn label(&self, node: NodeId) -> String {
+        node.to_string()
+    }
+
+    /// Returns the surroundings of the nodes' processes.
+    fn hosting(&self) -> &dyn Hosting {
+        &Plain
+    }
+
+    /// Returns what fills the data directories, or `None` if a node starts on an empty one.
+    fn provisioning(&self) -> Option<&dyn Provisioning> {
+        None
+    }
+
+    /// Returns the order of the first starts, and the steps after them.
+    fn bootstrap(&self) -> &dyn Bootstrap {
+        &Plain
+    }
+
+    /// Returns the probes that replace the [`ready`](Self::ready) line.
+    fn readiness(&self) -> Option<&dyn Readiness> {
+        None
+    }
+
+    /// Returns the workloads that it declares, or `None` if it takes all general ones.
+    fn workloads(&self) -> Option<&dyn Workloads> {
+        None
+    }
+
+    /// Returns the connection to its assertions, or `None` if its processes report none.
+    fn reporting(&self) -> Option<&Reporting> {
+        None
+    }
+
+    /// Returns the rare states that the nodes' logs can show.
+    fn rare_states(&self) -> Vec<RareState> {
+        Vec::new()
+    }
+
+    /// Returns its promise about jobs, and the times to wait for them.
+    fn job_settings(&self) -> anyhow::Result<JobSettings> {
+        anyhow::bail!("the workload jobs needs a system file")
+    }
+
+    /// Moves the output of its client processes into their log, and quotes its end for an error message.
+    fn client_log_tail(&self) -> String {
+        String::new()
+    }
+
+    /// Saves its system file with the secrets, for a directory that only its owner can open and that must not depend on any
+    /// other. Returns false if it has no such file.
+    fn save_private(&self, _dir: &Path) -> anyhow::Result<bool> {
+        Ok(false)
+    }
+
+    /// Returns the system file behind this system, if any.
     fn external(&self) -> Option<&ExternalSystem> {
         None
     }
@@ -207,6 +284,13 @@ pub trait System: Send + Sync {
         None
     }
 }
+
+/// The declarations of a system that has made none.
+struct Plain;
+
+impl Hosting for Plain {}
+
+impl Bootstrap for Plain {}
 
 /// A number that grows as a replica makes progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

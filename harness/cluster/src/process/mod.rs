@@ -555,7 +555,7 @@ impl Process {
         let _ = self.log.locked().add(line);
         let text = String::from_utf8_lossy(line);
         // An observation could not be masked afterwards.
-        if !self.system.external().is_some_and(|system| system.awaits_captures()) {
+        if !self.system.bootstrap().awaits_captures() {
             self.hub.log(self.node, text.trim_end());
         }
         self.check_crash_patterns(text.trim_end());

@@ -40,7 +40,7 @@ struct Steps {
 impl AfterStart {
     /// Begins the steps of a node that has just been spawned, if it has any.
     pub(super) fn begin(&self, system: &Arc<dyn System>, process: &Arc<Process>) -> anyhow::Result<()> {
-        if !system.external().is_some_and(|system| system.has_after_start(process.node())) {
+        if !system.bootstrap().has_after_start(process.node()) {
             return Ok(());
         }
         let progress = Arc::new(Mutex::new(Progress::Running));
@@ -66,8 +66,7 @@ impl AfterStart {
 impl Steps {
     fn run(&self) {
         let on_failure = |error| self.pause_after(&error);
-        let system = self.system.external().expect("only a system file has steps");
-        if system.run_after_start(self.process.node(), &on_failure).is_continue() {
+        if self.system.bootstrap().run_after_start(self.process.node(), &on_failure).is_continue() {
             self.report(Progress::Done, "has completed its [[after_start]] steps");
         }
     }

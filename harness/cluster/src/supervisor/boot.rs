@@ -1,4 +1,4 @@
-//! Starts a whole cluster of a system file: each node and job as soon as those that it waits for allow it.
+//! Starts a whole cluster whose nodes are probed: each node and job as soon as those that it waits for allow it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use ordeal_base::node_id::NodeId;
 use ordeal_base::text::quote_tail;
+use ordeal_lab::clocks::Speed;
 use ordeal_lab::machine::Root;
 use ordeal_system::external::child::Group;
 use ordeal_system::external::output::Output;
 use ordeal_system::external::{Condition, write_all};
-use ordeal_system::{ExternalSystem, System, ToleratedExits};
+use ordeal_system::{Place, Provisioning, Readiness, System, ToleratedExits};
 
 use super::policy::Event;
 use super::ports::{ClosedPorts, PortWait};
@@ -35,7 +36,9 @@ pub(crate) struct BootOutcome {
 /// A start in progress.
 pub(super) struct Boot<'a> {
     supervisor: &'a Supervisor,
-    system: &'a ExternalSystem,
+    system: &'a dyn System,
+    readiness: &'a dyn Readiness,
+    start_timeout: Duration,
     give_up: &'a dyn Fn() -> bool,
     nodes: Vec<NodeId>,
     outcome: BootOutcome,
@@ -60,6 +63,8 @@ struct Obstacle {
 /// A job that runs. Dropping it kills it.
 struct Job {
     process: Group,
+    place: Place,
+    speed: Speed,
     output: Output,
     _root: Option<Root>,
 }
@@ -83,12 +88,14 @@ impl BootOutcome {
 impl<'a> Boot<'a> {
     pub(super) fn new(
         supervisor: &'a Supervisor,
-        system: &'a ExternalSystem,
+        readiness: &'a dyn Readiness,
         give_up: &'a dyn Fn() -> bool,
     ) -> Boot<'a> {
         Boot {
             supervisor,
-            system,
+            system: &*supervisor.env.system,
+            readiness,
+            start_timeout: supervisor.env.capabilities.start_timeout,
             give_up,
             nodes: supervisor.processes.nodes(),
             outcome: BootOutcome::default(),
@@ -111,7 +118,9 @@ impl<'a> Boot<'a> {
             && let Some(&first) = self.nodes.first()
         {
             let is_local = env.purpose != Purpose::Test;
-            let set_up = || system.set_up(&supervisor.launcher.place(first), is_local, &|| self.quote_logs());
+            let set_up = || {
+                system.bootstrap().set_up(&supervisor.launcher.place(first), is_local, &|| self.quote_logs())
+            };
             supervisor.waits.during("the [[setup]] steps", set_up)?;
             supervisor.set_stage(Stage::SetUp)?;
         }
@@ -120,7 +129,7 @@ impl<'a> Boot<'a> {
             let hint = format!("each step must succeed within `start_timeout`; the logs are in {logs}");
             return self.fail(format!("{error:#}"), &hint);
         }
-        let served = self.retry("a first write to succeed", || system.check_serves());
+        let served = self.retry("a first write to succeed", || self.readiness.check_serves());
         // The nodes of an existing local cluster are of use without a client.
         if let Err(error) = system.check_protocol()
             && supervisor.may_start_partly()
@@ -132,19 +141,20 @@ impl<'a> Boot<'a> {
                 "the server must listen on the node's address, and a [client] process must flush each reply; \
                  the logs are in {logs}"
             );
-            return self
-                .fail(format!("no write succeeded within {:?}: {error:#}", system.start_timeout()), &hint);
+            let problem = format!("no write succeeded within {:?}: {error:#}", self.start_timeout);
+            return self.fail(problem, &hint);
         }
         if self.is_new {
             let roles = roles_of(&env.capabilities, &self.nodes);
-            self.outcome.closed_ports.await_inherited(roles, env, system, &supervisor.waits, give_up);
+            self.outcome.closed_ports.await_inherited(roles, env, &supervisor.waits, give_up);
         }
         for &node in &self.nodes {
-            supervisor.report(node, Event::ClusterReady { has_ready_probe: system.has_ready_probe(node) });
+            supervisor
+                .report(node, Event::ClusterReady { has_ready_probe: self.readiness.has_ready_probe(node) });
         }
         // Commands first wait for a report of set-up, and the nodes have that time too.
-        if !system.runs_commands() {
-            supervisor.await_settled(system, give_up)?;
+        if !env.capabilities.runs_commands {
+            supervisor.await_settling(give_up)?;
         }
         // Servers assume that their installation reached the disk long before the first power loss.
         supervisor.disks.sync_all();
@@ -155,7 +165,10 @@ impl<'a> Boot<'a> {
     fn start_all(&mut self) -> anyhow::Result<()> {
         let Boot { supervisor, system, give_up, .. } = *self;
         let wait = supervisor.waits.begin("the nodes to start");
-        let jobs = if self.is_new { system.jobs() } else { Vec::new() };
+        let jobs = match system.provisioning() {
+            Some(provisioning) if self.is_new => provisioning.jobs(),
+            _ => Vec::new(),
+        };
         let all = BTreeSet::from_iter(self.nodes.iter().chain(&jobs).copied());
         let mut progress = Instant::now();
         loop {
@@ -173,7 +186,7 @@ impl<'a> Boot<'a> {
                 ensure!(!give_up(), "interrupted during start-up");
             }
             system.check_protocol()?;
-            supervisor.check_started(system)?;
+            supervisor.check_boot()?;
             if obstacles.is_empty() && self.reached.len() == all.len() {
                 self.outcome.closed_ports.wasted = self.advanced.elapsed();
                 return Ok(());
@@ -188,7 +201,7 @@ impl<'a> Boot<'a> {
             if self.reached != before {
                 progress = Instant::now();
             } else if let Some(error) = error
-                && progress.elapsed() >= system.start_timeout()
+                && progress.elapsed() >= self.start_timeout
             {
                 // A node may hang in its recovery, or wait for one that has crashed.
                 let is_decided = |node: &NodeId| {
@@ -211,22 +224,23 @@ impl<'a> Boot<'a> {
         let holds = |(other, condition): (NodeId, Condition)| {
             !self.is_new || self.reached.get(&other) >= Some(&condition)
         };
-        if self.reached.contains_key(&node) || !system.prerequisites(node).into_iter().all(holds) {
+        if self.reached.contains_key(&node) || !system.bootstrap().prerequisites(node).into_iter().all(holds)
+        {
             return Ok(());
         }
         let context = || format!("start {}", system.label(node));
         let _wait =
             supervisor.waits.begin(&format!("the [[init]] steps and the start of {}", system.label(node)));
         if is_job {
-            self.jobs.insert(node, Job::start(system.version_of(node), node).with_context(context)?);
+            self.jobs.insert(node, Job::start(system, node).with_context(context)?);
         } else {
             supervisor.initialize_once(node)?;
             if self.is_new {
-                supervisor.write_late_files(system, node).with_context(context)?;
+                supervisor.write_late_files(node).with_context(context)?;
             }
             supervisor.spawn(node, false).with_context(context)?;
             if self.is_new
-                && let Some(wait) = PortWait::begin(system, node)
+                && let Some(wait) = PortWait::begin(&supervisor.env, self.readiness, node)
             {
                 self.ports.insert(node, wait);
             }
@@ -244,19 +258,19 @@ impl<'a> Boot<'a> {
             return None;
         }
         if let Some(ports) = self.ports.get_mut(&node) {
-            if let Some(subject) = ports.poll(&supervisor.env, system, &supervisor.waits) {
+            if let Some(subject) = ports.poll(&supervisor.env, &supervisor.waits) {
                 return Some(Obstacle { subject, error: None });
             }
             self.advanced = self.advanced.max(ports.progress);
-        } else if let Err(reason) = system.check_ready(node, || process.output()) {
+        } else if let Err(reason) = self.readiness.check_ready(node, &|| process.output()) {
             let label = system.label(node);
-            let inherited = system.inherited_client_port(node).map(|port| {
+            let inherited = supervisor.env.settings(node).inherited_client_port.map(|port| {
                 format!("\nhint: its role inherits the client port {port}; if it serves no clients, give it `ports = {{}}`")
             });
             let error = format!(
                 "{label} was not ready within {:?}: {reason:#}{}\n\
                  hint: check the [ready] probe, and that the server listens on {{{{ ip }}}}; its log is {}{}",
-                system.start_timeout(),
+                self.start_timeout,
                 process.log_tail(),
                 supervisor.env.log_file(node).display(),
                 inherited.unwrap_or_default()
@@ -279,10 +293,11 @@ impl<'a> Boot<'a> {
         let status = job.process.status();
         let output = || job.output.end().masked();
         let Some(status) = status else {
-            if self.reached[&node] == Condition::Started && self.system.check_ready(node, output).is_ok() {
+            if self.reached[&node] == Condition::Started && self.readiness.check_ready(node, &output).is_ok()
+            {
                 self.reached.insert(node, Condition::Ready);
             }
-            let timeout = self.system.start_timeout();
+            let timeout = self.start_timeout;
             let tail = quote_tail(&output());
             let error =
                 format!("{label} did not finish within {timeout:?}{tail}\nhint: raise `start_timeout`");
@@ -299,9 +314,9 @@ impl<'a> Boot<'a> {
             describe(status),
             quote_tail(&output())
         );
-        ensure!(self.system.tolerated_exits(node) != ToleratedExits::Never, failure);
+        ensure!(self.supervisor.env.settings(node).tolerated_exits != ToleratedExits::Never, failure);
         std::thread::sleep(RETRY_PAUSE);
-        job.process = Job::spawn(self.system.version_of(node), node, &job.output)?;
+        job.process = Job::spawn(self.system, &job.place, job.speed, &job.output)?;
         Ok(Some(Obstacle { subject: format!("{label} to succeed"), error: Some(failure) }))
     }
 
@@ -313,7 +328,7 @@ impl<'a> Boot<'a> {
         attempt: impl Fn() -> anyhow::Result<()>,
     ) -> anyhow::Result<anyhow::Result<()>> {
         let Boot { supervisor, system, give_up, .. } = *self;
-        let deadline = Instant::now() + system.start_timeout();
+        let deadline = Instant::now() + self.start_timeout;
         let wait = supervisor.waits.begin(subject);
         loop {
             let mut result = attempt();
@@ -326,7 +341,7 @@ impl<'a> Boot<'a> {
             }
             ensure!(!give_up(), "interrupted during start-up");
             system.check_protocol()?;
-            supervisor.check_started(system)?;
+            supervisor.check_boot()?;
             if result.is_ok() || Instant::now() >= deadline {
                 return Ok(result);
             }
@@ -381,31 +396,34 @@ impl<'a> Boot<'a> {
 }
 
 impl Job {
-    fn start(system: &ExternalSystem, node: NodeId) -> anyhow::Result<Job> {
-        let place = system.place_of(node)?;
+    fn start(system: &dyn System, node: NodeId) -> anyhow::Result<Job> {
+        let provisioning = system.provisioning().expect("it has listed the job");
+        let place = provisioning.place_of(node)?;
         let mount =
             |image: &ordeal_lab::image::Image| Root::mount(&place.dir.with_file_name("machine"), &image.root);
-        let root = system.image_of(node).map(mount).transpose()?;
+        let root = system.hosting().image(node).map(mount).transpose()?;
         let output = Output::logged_to(&place.dir.with_file_name("output"))?;
-        system.initialize(&place)?;
-        write_all(&place.dir, &system.late_files(&place)?)?;
-        Ok(Job { process: Job::spawn(system, node, &output)?, output, _root: root })
+        provisioning.initialize(&place)?;
+        write_all(&place.dir, &provisioning.late_files(&place)?)?;
+        let speed = provisioning.speed();
+        Ok(Job { process: Job::spawn(system, &place, speed, &output)?, place, speed, output, _root: root })
     }
 
-    fn spawn(system: &ExternalSystem, node: NodeId, output: &Output) -> anyhow::Result<Group> {
-        let processes = system.starting_processes(&system.place_of(node)?, true)?;
+    fn spawn(system: &dyn System, place: &Place, speed: Speed, output: &Output) -> anyhow::Result<Group> {
+        let processes = system.processes(place, true)?;
         ensure!(processes.len() == 1, "a job has one [[process]]");
         let stdio = [Stdio::null(), output.stdio()?, output.stdio()?];
-        Group::spawn_at(system.speed(), &mut processes[0].wrapped(), stdio)
+        Group::spawn_at(speed, &mut processes[0].wrapped(), stdio)
     }
 }
 
 /// Fills the directories of the jobs. A node's disk may be mounted by the time that they start.
-pub(super) fn prepare_jobs(system: &ExternalSystem) -> anyhow::Result<()> {
-    system.jobs().into_iter().try_for_each(|job| {
-        let place = system.place_of(job)?;
+pub(super) fn prepare_jobs(system: &dyn System, provisioning: &dyn Provisioning) -> anyhow::Result<()> {
+    for job in provisioning.jobs() {
+        let place = provisioning.place_of(job)?;
         fs::create_dir_all(&place.dir)?;
-        let written = system.version_of(job).write_files(&place, &place.dir);
-        written.with_context(|| format!("prepare {}", system.label(job)))
-    })
+        let written = provisioning.write_files(&place, &place.dir);
+        written.with_context(|| format!("prepare {}", system.label(job)))?;
+    }
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! The one owner of a node's start, in the role of a service manager.
 //!
-//! A node shows in one of three ways that it has started: it prints a line, it passes the probes of a system file, or it
-//! answers Maelstrom's `init`. With a system file, the steps are:
+//! A node shows in one of three ways that it has started: it prints a line, it passes the system's probes, or it
+//! answers Maelstrom's `init`. For a system that declares files, steps and probes, the order is:
 //!
 //! ```text
 //!   new cluster   files, init steps ─▶ mount disks ─▶ spawn ─▶ all ready ─▶ setup steps ─▶ first write ─▶ sync disks
@@ -25,6 +25,7 @@ mod failures;
 pub(crate) mod markers;
 mod policy;
 mod ports;
+mod transition;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -40,7 +41,7 @@ use ordeal_lab::clocks::Speed;
 use ordeal_lab::{LabKind, directory};
 use ordeal_output::waits::Waits;
 use ordeal_system::external::write_all;
-use ordeal_system::{ExternalSystem, MaelstromSystem, ToleratedExits};
+use ordeal_system::{MaelstromSystem, Readiness};
 
 use self::after_start::AfterStart;
 use self::boot::Boot;
@@ -49,7 +50,7 @@ pub use self::failed_start::FailedStart;
 use self::policy::{BootExit, Command, Event, Policy, Rules, StartProgress};
 use crate::environment::{Environment, Purpose};
 use crate::launcher::Launcher;
-use crate::liveness::Observation;
+use crate::liveness::{Liveness, Observation};
 use crate::observe::Phase;
 use crate::per_node::PerNode;
 use crate::process::{ExitAllowance, Process, describe};
@@ -155,13 +156,13 @@ impl Supervisor {
     /// Returns whether a running node accepts connections, or shows in another way that it has started.
     pub fn is_listening(&self, node: NodeId) -> bool {
         // The start of any other node has waited for that.
-        let Some(system) = self.env.system.external() else { return true };
+        let Some(readiness) = self.env.system.readiness() else { return true };
         match self.ask(node, Policy::start_progress) {
             StartProgress::Started => true,
             StartProgress::Starting => false,
             StartProgress::AskPorts => {
                 let accepts =
-                    self.env.address(node).is_some_and(|address| system.is_listening(node, address.ip()));
+                    self.env.address(node).is_some_and(|address| readiness.is_listening(node, address.ip()));
                 if accepts {
                     self.report(node, Event::Listening);
                 }
@@ -172,8 +173,8 @@ impl Supervisor {
 
     /// Runs a node's readiness probe once, if it has one.
     pub fn check_ready(&self, node: NodeId) -> anyhow::Result<()> {
-        let Some(system) = self.env.system.external() else { return Ok(()) };
-        system.check_ready(node, || self.processes.output(node))
+        let Some(readiness) = self.env.system.readiness() else { return Ok(()) };
+        readiness.check_ready(node, &|| self.processes.output(node))
     }
 
     /// Returns why a running node is not ready, if it is not.
@@ -186,7 +187,7 @@ impl Supervisor {
     }
 
     /// Fails if a node of a starting cluster has exited, unless it may be started again or left out.
-    pub fn check_started(&self, system: &ExternalSystem) -> anyhow::Result<()> {
+    pub fn check_boot(&self) -> anyhow::Result<()> {
         for (node, process) in self.processes.all() {
             let Err(error) = process.check_alive(Duration::ZERO) else { continue };
             let has_finished = process.wait_for_end(Duration::ZERO).is_some_and(|status| status.success());
@@ -209,7 +210,7 @@ impl Supervisor {
             };
             bail!(
                 "start {}: {error}\nhint: {hint}; the log is {}",
-                system.label(node),
+                self.env.system.label(node),
                 self.env.log_file(node).display()
             );
         }
@@ -218,13 +219,13 @@ impl Supervisor {
 
     /// Waits until the nodes of a starting cluster have settled, and starts those again that exit meanwhile. It fails if
     /// one still exits after the start timeout. Call it just before the clients start.
-    pub fn await_settled(&self, system: &ExternalSystem, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+    pub fn await_settling(&self, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
         let mut nodes = self.processes.nodes();
         nodes.retain(|&node| self.starts.known(node).policy.locked().is_settling());
         let wait = self.waits.begin("the nodes to stay up");
-        while let Some(&node) = nodes.iter().find(|&&node| !self.has_settled(system, node) && !give_up()) {
-            wait.set(&format!("{} to stay up", system.label(node)));
-            self.check_started(system)?;
+        while let Some(&node) = nodes.iter().find(|&&node| !self.has_settled(node) && !give_up()) {
+            wait.set(&format!("{} to stay up", self.env.system.label(node)));
+            self.check_boot()?;
             std::thread::sleep(READY_INTERVAL);
         }
         for node in nodes {
@@ -254,21 +255,21 @@ impl Supervisor {
         let process = self.processes.get(node)?;
         self.launcher.mark_joining(node);
         process.set_corrupted(false);
-        let system = self.env.system.external().context("its nodes cannot start anew")?;
+        let provisioning = self.env.system.provisioning().context("its nodes cannot start anew")?;
         let place = self.launcher.place(node);
         // Only a child process may write to a simulated disk.
         let files = tempfile::tempdir_in(&self.env.dir)?;
-        system.version_of(node).write_files(&place, files.path())?;
+        provisioning.write_files(&place, files.path())?;
         self.change_files(node, |dir| directory::overwrite(files.path(), dir))?;
         self.launcher.unmount_root(node);
-        self.launcher.mount_root(system, node)?;
+        self.launcher.mount_root(node)?;
         // These steps are the system's own, and may need the other nodes.
-        system.version_of(node).initialize(&place).map_err(FailedStart::mark)?;
-        self.write_late_files(system, node)?;
+        provisioning.initialize(&place).map_err(FailedStart::mark)?;
+        self.write_late_files(node)?;
         let (pid, _) = self.spawn(node, false)?;
-        let deadline = Instant::now() + system.start_timeout();
+        let deadline = Instant::now() + self.env.capabilities.start_timeout;
         let mut proof = format!("pid {pid} started empty and is ready");
-        while let Err(error) = system.check_ready(node, || process.output()) {
+        while let Err(error) = self.check_ready(node) {
             process.check_alive(READY_INTERVAL).map_err(FailedStart::mark)?;
             if self.env.hub.holds_turn(node) {
                 proof = format!("pid {pid} started empty, and was still joining when a trigger fired");
@@ -290,13 +291,8 @@ impl Supervisor {
     pub fn stop_gracefully(&self, node: NodeId, speed: Speed) -> anyhow::Result<Option<String>> {
         let process = self.processes.get(node)?;
         let _guard = process.lock_actions();
-        let mut signals = Vec::new();
-        let mut grace = GRACE_DEFAULT;
-        if let Some(system) = self.env.system.external() {
-            let version = system.version_of(node);
-            signals = version.stop_signals(&self.launcher.place(node))?;
-            grace = version.stop_grace_period(node).unwrap_or(grace);
-        }
+        let signals = self.env.system.hosting().stop_signals(&self.launcher.place(node))?;
+        let grace = self.env.settings(node).stop_grace_period.unwrap_or(GRACE_DEFAULT);
         let since = Instant::now();
         let Some(pid) = process.request_stop(&signals) else { return Ok(None) };
         // A shutdown has to write.
@@ -342,10 +338,10 @@ impl Supervisor {
     }
 
     pub(crate) fn add(&self, node: NodeId) {
-        let system = self.env.system.external();
+        let settings = self.env.settings(node);
         let rules = Rules {
-            exits: system.map_or(ToleratedExits::Never, |system| system.tolerated_exits(node)),
-            has_ports: system.is_some_and(|system| system.has_ports(node)),
+            exits: settings.tolerated_exits,
+            has_ports: !settings.ports.is_empty(),
             start_timeout: self.env.capabilities.start_timeout,
             repairs_damage: self.env.capabilities.repairs_damage,
             is_spare: self.env.is_spare(node),
@@ -370,41 +366,40 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Fills the data directories of a system file. The disks are not mounted yet.
+    /// Fills the data directories, if the system has files for them. The disks are not mounted yet.
     pub(crate) fn prepare(&self, speed: Speed) -> anyhow::Result<()> {
-        let Some(system) = self.env.system.external() else { return Ok(()) };
-        system.check_installed()?;
-        system.set_speed(speed);
+        let Some(provisioning) = self.env.system.provisioning() else { return Ok(()) };
+        provisioning.prepare(speed)?;
         for node in self.processes.nodes() {
             let place = self.launcher.place(node);
-            let context = || format!("prepare {}", system.label(node));
-            system.attach(&place, &self.env.dir)?;
+            let context = || format!("prepare {}", self.env.system.label(node));
+            provisioning.attach(&place, &self.env.dir)?;
             if !self.is_initialized(node) {
-                system.version_of(node).write_files(&place, &place.dir).with_context(context)?;
+                provisioning.write_files(&place, &place.dir).with_context(context)?;
             }
-            system.renew_files(&place).with_context(context)?;
-            if !system.initializes_late(node) {
+            provisioning.renew_files(&place).with_context(context)?;
+            if !provisioning.initializes_late(node) {
                 self.initialize_once(node)?;
             }
         }
         if self.is_new() {
-            boot::prepare_jobs(system)?;
+            boot::prepare_jobs(&*self.env.system, provisioning)?;
         }
         Ok(())
     }
 
     /// Runs the steps that a new node needs before its first start, unless they have run.
     pub(crate) fn initialize_once(&self, node: NodeId) -> anyhow::Result<()> {
-        let Some(system) = self.env.system.external() else { return Ok(()) };
+        let Some(provisioning) = self.env.system.provisioning() else { return Ok(()) };
         if self.is_initialized(node) {
             return Ok(());
         }
-        let context = || format!("prepare {}", system.label(node));
-        self.launcher.mount_root(system, node).with_context(context)?;
+        let context = || format!("prepare {}", self.env.system.label(node));
+        self.launcher.mount_root(node).with_context(context)?;
         let place = self.launcher.place(node);
-        system.version_of(node).initialize(&place).with_context(context)?;
+        provisioning.initialize(&place).with_context(context)?;
         if self.env.purpose != Purpose::Test {
-            system.save_node_values(&place)?;
+            provisioning.save_node_values(&place)?;
         }
         markers::store_initialized(&self.env.dir, node)?;
         *self.starts.known(node).is_initialized.locked() = true;
@@ -413,8 +408,8 @@ impl Supervisor {
 
     /// Starts all nodes and waits until they are ready, or until `give_up` returns true.
     pub(crate) fn boot(&self, give_up: &dyn Fn() -> bool) -> anyhow::Result<BootOutcome> {
-        if let Some(system) = self.env.system.external() {
-            let outcome = Boot::new(self, system, give_up).run()?;
+        if let Some(readiness) = self.env.system.readiness() {
+            let outcome = Boot::new(self, readiness, give_up).run()?;
             for process in self.processes.all().values() {
                 process.note_serving();
             }
@@ -517,11 +512,9 @@ impl Supervisor {
             disk.clear_faults();
         }
         let bootstrap = self.is_new();
-        if let Some(system) = self.env.system.external() {
-            self.write_upgraded_files(system, node)?;
-            self.report(node, Event::Spawning);
-            self.launcher.mount_root(system, node)?;
-        }
+        self.write_upgraded_files(node)?;
+        self.report(node, Event::Spawning);
+        self.launcher.mount_root(node)?;
         let mut commands = self.launcher.processes(node, bootstrap)?;
         for command in &mut commands {
             self.launcher.prepare_for_stalls(command);
@@ -548,8 +541,8 @@ impl Supervisor {
         stdout: &mpsc::Receiver<String>,
     ) -> anyhow::Result<SocketAddr> {
         let process = self.processes.get(node)?;
-        if let Some(system) = self.env.system.external() {
-            return self.await_port(system, &process);
+        if let Some(readiness) = self.env.system.readiness() {
+            return self.await_port(readiness, &process);
         }
         let ready = process.await_ready_line(stdout, self.ready_line_timeout).map_err(FailedStart::mark)?;
         ready.or_else(|| self.env.address(node)).context("the node has no address")
@@ -598,11 +591,12 @@ impl Supervisor {
             && self.processes.nodes().into_iter().any(|node| !self.has_crashed(node))
     }
 
-    fn has_settled(&self, system: &ExternalSystem, node: NodeId) -> bool {
+    fn has_settled(&self, node: NodeId) -> bool {
         if self.has_crashed(node) && self.may_start_partly() {
             return true;
         }
-        (system.has_ports(node) && self.is_listening(node)) || self.ask(node, Policy::has_stayed_up)
+        (!self.env.settings(node).ports.is_empty() && self.is_listening(node))
+            || self.ask(node, Policy::has_stayed_up)
     }
 
     /// Starts one node of a running cluster, and returns the evidence that it runs.
@@ -612,29 +606,28 @@ impl Supervisor {
             self.start_routed(system, &[node], &|| false)?;
             return Ok(format!("{}, and has answered `init`", describe_state(&process.state())));
         }
-        let external = self.env.system.external();
-        if let Some(system) = external
-            && !matches!(process.state(), NodeState::Up { .. } | NodeState::Paused { .. })
-        {
-            for name in system.version_of(node).lock_files(node) {
-                self.change_files(node, |dir| directory::remove(dir, name))?;
+        if process.liveness() != Liveness::Running {
+            for name in self.env.settings(node).lock_files {
+                self.change_files(node, |dir| directory::remove(dir, &name))?;
             }
         }
         let (pid, address) = self.start_node(node, false)?;
-        if external.is_some_and(|system| !system.is_listening(node, address.ip())) {
+        if self.env.system.readiness().is_some_and(|readiness| !readiness.is_listening(node, address.ip())) {
             return Ok(format!("pid {pid} is running, and has no port open yet"));
         }
         Ok(format!("pid {pid} listens on {address}"))
     }
 
-    /// Writes the `[files]` that differ in the version to which a node has just been upgraded.
-    fn write_upgraded_files(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<()> {
-        self.add_files(node, &system.take_changed_files(&self.launcher.place(node))?)
+    /// Writes the files that differ in the version to which a node has just been upgraded.
+    fn write_upgraded_files(&self, node: NodeId) -> anyhow::Result<()> {
+        let Some(provisioning) = self.env.system.provisioning() else { return Ok(()) };
+        self.add_files(node, &provisioning.take_changed_files(&self.launcher.place(node))?)
     }
 
-    /// Writes the `[files]` of a new node that use what init steps have captured.
-    fn write_late_files(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<()> {
-        self.add_files(node, &system.version_of(node).late_files(&self.launcher.place(node))?)
+    /// Writes the files of a new node that use what init steps have captured.
+    fn write_late_files(&self, node: NodeId) -> anyhow::Result<()> {
+        let Some(provisioning) = self.env.system.provisioning() else { return Ok(()) };
+        self.add_files(node, &provisioning.late_files(&self.launcher.place(node))?)
     }
 
     fn add_files(&self, node: NodeId, contents: &[(String, String)]) -> anyhow::Result<()> {
@@ -648,7 +641,7 @@ impl Supervisor {
     }
 
     /// Waits briefly for a restarted node to open a port, and returns its client address.
-    fn await_port(&self, system: &ExternalSystem, process: &Process) -> anyhow::Result<SocketAddr> {
+    fn await_port(&self, readiness: &dyn Readiness, process: &Process) -> anyhow::Result<SocketAddr> {
         let node = process.node();
         let address = self.env.address(node).context("the node has no address")?;
         let limit = (2 * self.start_time()).clamp(LISTEN_TIME_BOUNDS.0, LISTEN_TIME_BOUNDS.1);
@@ -656,7 +649,7 @@ impl Supervisor {
         self.report(node, Event::Restarting);
         let is_silent = self.starts.known(node).policy.locked().is_silent();
         while !is_silent && Instant::now() < deadline && !self.env.hub.interrupts_start(node) {
-            if system.is_listening(node, address.ip()) {
+            if readiness.is_listening(node, address.ip()) {
                 self.report(node, Event::Listening);
                 break;
             }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ordeal_base::node_id::NodeId;
 use ordeal_output::waits::Waits;
-use ordeal_system::{ExternalSystem, NodeRole};
+use ordeal_system::{NodeRole, Readiness};
 
 use super::READY_INTERVAL;
 use crate::environment::Environment;
@@ -41,20 +41,15 @@ pub(super) struct PortWait {
 
 impl PortWait {
     /// Returns `None` for a node that has no ports, or whose probe decides when it is ready.
-    pub(super) fn begin(system: &ExternalSystem, node: NodeId) -> Option<PortWait> {
-        let closed = system.ports(node);
+    pub(super) fn begin(env: &Environment, readiness: &dyn Readiness, node: NodeId) -> Option<PortWait> {
+        let closed = env.settings(node).ports;
         let since = Instant::now();
-        let is_needed = !closed.is_empty() && !system.has_ready_probe(node);
+        let is_needed = !closed.is_empty() && !readiness.has_ready_probe(node);
         is_needed.then_some(PortWait { node, declared: closed.len(), closed, since, progress: since })
     }
 
     /// Returns what the start still waits for, or `None` once all ports are open or their time is up.
-    pub(super) fn poll(
-        &mut self,
-        env: &Environment,
-        system: &ExternalSystem,
-        waits: &Waits,
-    ) -> Option<String> {
+    pub(super) fn poll(&mut self, env: &Environment, waits: &Waits) -> Option<String> {
         let before = self.closed.len();
         self.closed.retain(|&port| !accepts(env, self.node, port));
         if self.closed.len() < before {
@@ -65,8 +60,8 @@ impl PortWait {
         }
         let limit = if self.closed.len() == self.declared { FIRST_PORT_TIME } else { FURTHER_PORT_TIME };
         // A node that needs this one must still have time to start.
-        let limit = limit.min(system.start_timeout() / 2);
-        let label = system.label(self.node);
+        let limit = limit.min(env.capabilities.start_timeout / 2);
+        let label = env.system.label(self.node);
         let ports = describe(&self.closed);
         if self.since.elapsed() < limit {
             return Some(format!("{label} to open {ports}"));
@@ -85,12 +80,11 @@ impl ClosedPorts {
         &mut self,
         mut roles: Vec<NodeRole>,
         env: &Environment,
-        system: &ExternalSystem,
         waits: &Waits,
         give_up: &dyn Fn() -> bool,
     ) {
-        let port_of = |nodes: &[NodeId]| system.inherited_client_port(*nodes.first()?);
-        let limit = FURTHER_PORT_TIME.min(system.start_timeout() / 2);
+        let port_of = |nodes: &[NodeId]| env.settings(*nodes.first()?).inherited_client_port;
+        let limit = FURTHER_PORT_TIME.min(env.capabilities.start_timeout / 2);
         let since = Instant::now();
         let wait = waits.begin("the client port");
         loop {

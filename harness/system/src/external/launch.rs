@@ -5,8 +5,6 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
-use std::time::Instant;
 
 use anyhow::{Context, anyhow, ensure};
 use nix::sys::signal::Signal;
@@ -25,7 +23,7 @@ use super::template::Scope;
 use super::{ExternalSystem, printable};
 use crate::Place;
 use crate::build::hash_files;
-use crate::sdk::{Collector, Outlet};
+use crate::sdk::Outlet;
 
 /// SIGRTMIN to SIGRTMAX, as Docker numbers them.
 const REAL_TIME_SIGNALS: std::ops::RangeInclusive<i32> = 34..=64;
@@ -162,23 +160,15 @@ impl ExternalSystem {
         programs.enumerate().map(process).collect()
     }
 
-    /// Lets the processes that start from now on report their assertions, through files in `dir`.
-    pub fn collect_assertions(&self, dir: &Path, origin: Instant) -> anyhow::Result<&Arc<Collector>> {
-        let collector = Arc::new(Collector::new(&dir.join("sdk"), origin)?);
-        self.previous().iter().for_each(|previous| _ = previous.collector.set(Arc::clone(&collector)));
-        Ok(self.collector.get_or_init(|| collector))
-    }
-
-    pub fn collector(&self) -> anyhow::Result<&Arc<Collector>> {
-        self.collector.get().context("no assertions are collected")
-    }
-
     /// Like [`Self::node_processes`], for processes that are about to start.
     pub fn starting_processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
         let mut processes = self.explain_missing_value(self.node_processes(place, bootstrap))?;
-        for (process, collector) in processes.iter_mut().filter_map(|it| Some((it, self.collector.get()?))) {
-            let outlet = collector.open(&place.node.to_string(), self.label(place.node), true)?;
-            outlet.iter().for_each(|outlet| process.report_to(outlet, false));
+        if let Ok(collector) = self.reporting.collector() {
+            for process in &mut processes {
+                if let Some(outlet) = collector.open(&place.node.to_string(), self.label(place.node), true)? {
+                    process.report_to(&outlet, false);
+                }
+            }
         }
         processes.iter_mut().try_for_each(|process| self.provide_effects_file(place.node, process))?;
         Ok(processes)
@@ -190,10 +180,6 @@ impl ExternalSystem {
         let of =
             |program: &Program| signal(&scope.render(program.stop_signal.as_deref().unwrap_or_default())?);
         file.process.iter().filter(|_| file.image.is_none()).map(of).collect()
-    }
-
-    pub fn stop_grace_period(&self, node: NodeId) -> Option<std::time::Duration> {
-        self.file_of(node).stop_grace_period.map(|time| time.0)
     }
 
     /// Returns a process that runs in the main container of a node.

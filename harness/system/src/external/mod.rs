@@ -20,6 +20,7 @@ mod http_request;
 mod inline_files;
 pub mod jobs;
 mod launch;
+mod lifecycle;
 mod names;
 mod node_values;
 pub mod output;
@@ -38,6 +39,7 @@ mod start;
 pub mod states;
 mod status;
 mod template;
+mod transition;
 mod upgrade;
 mod version;
 mod volumes;
@@ -57,7 +59,6 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
 use ordeal_history::Outcome;
 use ordeal_history::display::counted;
-use ordeal_history::models::ModelKind;
 use ordeal_lab as lab;
 use ordeal_lab::image::Image;
 use ordeal_lab::net::kernel::node_at;
@@ -70,6 +71,7 @@ use self::client::process::{ProcessClient, Shared};
 use self::client::{Adapter, Calls, NodeClient, SharedSession};
 pub use self::file::SetError;
 use self::file::{Builtin, SystemFile};
+use self::jobs::JobSettings;
 pub use self::launch::NodeProcess;
 use self::node_values::NodeValues;
 pub use self::relocation::relocate;
@@ -77,16 +79,19 @@ pub use self::roles::Condition;
 use self::roles::Layout;
 use self::source::{explain, load_file};
 pub use self::start::write_all;
+use self::states::RareState;
 use self::status::ProbeClients;
 use self::template::{Hosts, MissingProgram, Scope};
 pub use self::upgrade::UPGRADE_FILE_NAME;
 use self::upgrade::Upgrade;
 use super::{
-    Capabilities, ClientSetup, ClusterAdmin, Diagnostic, Feature, Gauge, NodeAccess, NodeRole, NodeView,
-    Place, RoundRobin, Routing, System, SystemClient,
+    Bootstrap, Capabilities, ClientSetup, ClusterAdmin, Diagnostic, Feature, Gauge, Hosting, NodeAccess,
+    NodeRole, NodeView, Place, Provisioning, Readiness, RoundRobin, Routing, System, SystemClient, Workloads,
 };
+pub use crate::WorkloadPrograms;
 use crate::faults::FaultKind;
 use crate::op::Client;
+use crate::sdk::Reporting;
 
 /// The embedded system files, by name.
 pub const PRESETS: [(&str, &str); 5] = [
@@ -143,7 +148,7 @@ pub struct ExternalSystem {
     clients: Arc<Shared>,
     probe_clients: ProbeClients,
     runs_commands: AtomicBool,
-    collector: OnceLock<Arc<super::sdk::Collector>>,
+    reporting: Arc<Reporting>,
 }
 
 /// The declarations of a system file, as `ordeal system list --json` prints them.
@@ -182,14 +187,6 @@ pub struct SystemSummary {
     pub roles: Vec<String>,
     /// Why the system cannot run on this machine.
     pub missing: Option<String>,
-}
-
-/// The programs of a `[workload.NAME]` table. It has either a checker or a model.
-pub struct WorkloadPrograms {
-    pub generator: Command,
-    pub checker: Option<Command>,
-    pub model: Option<ModelKind>,
-    pub model_program: Option<Command>,
 }
 
 /// The context of every error in a system file.
@@ -237,7 +234,7 @@ impl ExternalSystem {
             clients: Arc::default(),
             probe_clients: ProbeClients::default(),
             runs_commands: AtomicBool::new(false),
-            collector: OnceLock::new(),
+            reporting: Arc::default(),
         };
         system.assign(name, set).map(|()| system)
     }
@@ -463,17 +460,6 @@ impl ExternalSystem {
         bail!("{}{}", reasons.join("; "), self.client_log_tail())
     }
 
-    pub fn client_log_tail(&self) -> String {
-        self.clients.log_tail()
-    }
-
-    /// Saves the file with its secrets, for a directory that only its owner can open and that must not depend on any other.
-    pub fn save_private(&self, dir: &Path) -> anyhow::Result<()> {
-        let path = dir.join(FILE_NAME);
-        fs::write(&path, format!("# {}\n{}", self.name(), self.stored_table()?))
-            .with_context(|| format!("write {}", path.display()))
-    }
-
     fn save_as(&self, path: &Path) -> anyhow::Result<()> {
         let mut table = self.stored_table()?;
         secrets::mask_table(&mut table);
@@ -597,6 +583,10 @@ impl System for ExternalSystem {
         let unresolved = |_| Command::new(declared.map_or("", |argv| &argv.program));
         self.node_processes(place, false)
             .map_or_else(unresolved, |mut processes| processes.swap_remove(0).command)
+    }
+
+    fn processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
+        self.version_of(place.node).starting_processes(place, bootstrap)
     }
 
     /// Readiness is probed instead.
@@ -738,8 +728,78 @@ impl System for ExternalSystem {
         self.file.one_leader_per_term
     }
 
+    fn label(&self, node: NodeId) -> String {
+        self.label(node)
+    }
+
+    fn hosting(&self) -> &dyn Hosting {
+        self
+    }
+
+    fn provisioning(&self) -> Option<&dyn Provisioning> {
+        Some(self)
+    }
+
+    fn bootstrap(&self) -> &dyn Bootstrap {
+        self
+    }
+
+    fn readiness(&self) -> Option<&dyn Readiness> {
+        Some(self)
+    }
+
+    fn workloads(&self) -> Option<&dyn Workloads> {
+        Some(self)
+    }
+
+    fn reporting(&self) -> Option<&Reporting> {
+        Some(&self.reporting)
+    }
+
+    fn rare_states(&self) -> Vec<RareState> {
+        // Loading the file has checked them.
+        self.states().unwrap_or_default()
+    }
+
+    fn job_settings(&self) -> anyhow::Result<JobSettings> {
+        self.job_settings()
+    }
+
+    fn client_log_tail(&self) -> String {
+        self.clients.log_tail()
+    }
+
+    fn save_private(&self, dir: &Path) -> anyhow::Result<bool> {
+        let path = dir.join(FILE_NAME);
+        fs::write(&path, format!("# {}\n{}", self.name(), self.stored_table()?))
+            .with_context(|| format!("write {}", path.display()))?;
+        Ok(true)
+    }
+
     fn external(&self) -> Option<&ExternalSystem> {
         Some(self)
+    }
+}
+
+impl Workloads for ExternalSystem {
+    fn names(&self) -> Vec<String> {
+        self.workloads()
+    }
+
+    fn is_commands(&self, workload: &str) -> bool {
+        self.is_commands(workload)
+    }
+
+    fn native_workloads(&self) -> Option<&'static [&'static str]> {
+        self.native_workloads()
+    }
+
+    fn emulated_workloads(&self) -> &[String] {
+        self.emulated_workloads()
+    }
+
+    fn own_workload(&self, name: &str) -> anyhow::Result<Option<WorkloadPrograms>> {
+        self.own_workload(name)
     }
 }
 

@@ -67,10 +67,6 @@ impl ExternalSystem {
         Ok(())
     }
 
-    pub fn has_after_start(&self, node: NodeId) -> bool {
-        !self.file_of(node).after_start.is_empty()
-    }
-
     /// Runs the `[[after_start]]` steps of a node. A step that fails is repeated, unless `on_failure` breaks.
     pub fn run_after_start(
         &self,

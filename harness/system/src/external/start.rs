@@ -1,6 +1,5 @@
 //! The parts of a node's start that a system file decides: its files, its steps, its order and its ports.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -21,7 +20,7 @@ use crate::{Place, ToleratedExits};
 
 impl ExternalSystem {
     /// Binds the system to a cluster, given any node's place. External clients will log into `dir`.
-    pub fn attach(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
+    pub fn bind_to_cluster(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
         let (hosts, absolute) = (hosts_of(place)?, std::path::absolute(dir)?);
         if self.has_machines() {
             publish_names(&self.host_lines(&hosts), &dir.join("hosts"))?;
@@ -40,7 +39,7 @@ impl ExternalSystem {
                 system.clients.log.get_or_init(|| Arc::clone(&log));
             }
         }
-        self.previous().map_or(Ok(()), |previous| previous.attach(place, dir))
+        self.previous().map_or(Ok(()), |previous| previous.bind_to_cluster(place, dir))
     }
 
     /// Makes client processes and commands run at the speed of the nodes.
@@ -90,11 +89,6 @@ impl ExternalSystem {
         own.into_iter().flat_map(|own| own.after.iter().copied()).chain(before).collect()
     }
 
-    /// Returns whether a node's init steps wait until it is its turn to start.
-    pub fn initializes_late(&self, node: NodeId) -> bool {
-        self.file_of(node).start_in_order || !self.prerequisites(node).is_empty()
-    }
-
     pub fn tolerated_exits(&self, node: NodeId) -> ToleratedExits {
         let file = self.file_of(node);
         if file.may_exit {
@@ -106,30 +100,11 @@ impl ExternalSystem {
         }
     }
 
-    pub fn has_ports(&self, node: NodeId) -> bool {
-        !self.file_of(node).ports.is_empty()
-    }
-
-    pub fn ports(&self, node: NodeId) -> BTreeSet<u16> {
-        self.file_of(node).ports.values().map(|port| port.get()).collect()
-    }
-
     /// Returns the port at which a node gets requests, if only the top level of a file with several roles declares it.
     pub fn inherited_client_port(&self, node: NodeId) -> Option<u16> {
         let table = self.layout.table(node);
         let is_inherited = !table.has_own_ports && self.layout.roles().len() > 1;
-        let port = table.file.ports.get("client").filter(|_| is_inherited && !self.runs_commands())?;
-        Some(port.get())
-    }
-
-    /// Returns whether a node has to show anything to be ready.
-    pub fn has_ready_probe(&self, node: NodeId) -> bool {
-        self.ready_probe_of(node).is_some()
-    }
-
-    /// Returns the files that a service manager removes from the data directory before it starts the server.
-    pub fn lock_files(&self, node: NodeId) -> &[String] {
-        &self.file_of(node).lock_files
+        if is_inherited { Some(table.file.ports.get("client")?.get()) } else { None }
     }
 
     /// Returns the absolute paths of a node's `log_files`, as the harness sees them.

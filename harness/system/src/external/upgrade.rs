@@ -39,6 +39,7 @@ impl ExternalSystem {
             "--upgrade-from: the two versions differ in their roles\nhint: both need the same nodes"
         );
         from.node_values = Arc::clone(&self.node_values);
+        from.reporting = Arc::clone(&self.reporting);
         let (replaced, with_old_files) = Default::default();
         self.upgrade = Some(Upgrade { from: Box::new(from), replaced, with_old_files });
         Ok(())
@@ -71,7 +72,7 @@ impl ExternalSystem {
     }
 
     /// Returns, once, the `[files]` in which a node that has been replaced differs from its older version.
-    pub fn take_changed_files(&self, place: &crate::Place) -> anyhow::Result<Vec<(String, String)>> {
+    pub fn changed_files(&self, place: &crate::Place) -> anyhow::Result<Vec<(String, String)>> {
         let Some(upgrade) = self.upgrade.as_ref().filter(|it| it.with_old_files.locked().remove(&place.node))
         else {
             return Ok(Vec::new());

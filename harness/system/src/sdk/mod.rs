@@ -11,6 +11,7 @@ mod line;
 mod loss;
 mod opens;
 mod repair;
+mod reporting;
 pub mod tail;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use self::append_only::AppendOnly;
 use self::line::{Language, Line};
 use self::loss::Losses;
 use self::opens::{Opens, Watch};
+pub use self::reporting::Reporting;
 use self::tail::Tail;
 
 const STOP_FAULTS_VARIABLE: &str = "ANTITHESIS_STOP_FAULTS";

@@ -43,13 +43,13 @@ impl Catalog {
         if let Some(file) = system.external() {
             registry::register_file(file)?;
         }
-        let mut names = match (workload, system.external()) {
+        let mut names = match (workload, system.workloads()) {
             (Some(name), _) => vec![name.to_owned()],
-            (None, Some(file)) => file.summary().workloads,
+            (None, Some(declared)) => declared.names(),
             (None, None) => registry::general().map(|builtin| builtin.name.to_owned()).collect(),
         };
-        if let Some(file) = system.external() {
-            names.retain(|name| !file.is_commands(name));
+        if let Some(declared) = system.workloads() {
+            names.retain(|name| !declared.is_commands(name));
         }
         if names.is_empty() {
             bail!("there are no operations for a client\nhint: run a command with `ordeal cluster exec`");
