@@ -40,7 +40,7 @@ pub(super) fn listen(
 ) -> anyhow::Result<()> {
     let (names, mut published) = (NodeNames::of(&system.capabilities()), Vec::new());
     for &node in nodes {
-        for (host, port) in system.published_ports(node) {
+        for (host, port) in system.definition().published_ports(node) {
             let name = names.label(node);
             let listener = forward::rebind(&format!("127.0.0.1:{host}")).or_else(|error| {
                 say(&format!("warning: {name} gets another port than {host}: {error}"));

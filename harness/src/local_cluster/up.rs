@@ -308,7 +308,7 @@ fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> 
         && let Ok(source) = std::fs::read_to_string(args.dir.join(COMPOSE_SOURCE))
     {
         args.system = Some(source);
-        args.set.splice(..0, ExternalSystem::load(&path.to_string_lossy(), &[])?.assignments());
+        args.set.splice(..0, ExternalSystem::load(&path.to_string_lossy(), &[])?.definition().assignments());
     }
     let stored_set = if args.system.is_none() { &args.set[..] } else { &[] };
     let stored =
@@ -322,13 +322,15 @@ fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> 
         args.dir.display()
     );
     if is_new && args.nodes.is_none() {
-        let nodes =
-            system.defaults(None)?["nodes"].parse().ok().filter(|nodes| (1..=NODES_MAX).contains(nodes));
+        let nodes = system.definition().defaults(None)?["nodes"]
+            .parse()
+            .ok()
+            .filter(|nodes| (1..=NODES_MAX).contains(nodes));
         args.nodes = Some(nodes.with_context(|| format!("[defaults]: `nodes` must be 1 to {NODES_MAX}"))?);
     }
-    args.nodes.iter().try_for_each(|&nodes| system.check_size(nodes))?;
+    args.nodes.iter().try_for_each(|&nodes| system.definition().check_size(nodes))?;
     system.check_installed()?;
-    system.check_network(args.net)?;
+    system.definition().check_network(args.net)?;
     Ok(Some(system))
 }
 
@@ -337,16 +339,20 @@ fn save_system(system: &ExternalSystem, args: &UpArgs, nodes: &[NodeId]) -> anyh
     let path = args.dir.join(FILE_NAME);
     if (args.system.is_some() || !args.set.is_empty()) && path.exists() {
         let stored = ExternalSystem::load(&path.to_string_lossy(), &[])?;
-        for warning in
-            system.take_over(&stored, &args.set, &args.dir, nodes, ordeal_cluster::is_set_up(&args.dir))?
-        {
+        for warning in system.reconfiguration().take_over(
+            &stored,
+            &args.set,
+            &args.dir,
+            nodes,
+            ordeal_cluster::is_set_up(&args.dir),
+        )? {
             say(&format!("warning: {warning}"));
         }
     }
     if let Some(name) = &args.system {
         let source = args.dir.join(COMPOSE_SOURCE);
         let _stale = std::fs::remove_file(&source);
-        if system.is_compose() {
+        if system.definition().is_compose() {
             std::fs::write(&source, std::path::absolute(name)?.display().to_string())
                 .with_context(|| format!("write {}", source.display()))?;
         }

@@ -11,8 +11,14 @@ use ordeal_base::node_id::NodeId;
 use ordeal_output::secrets::Foreign;
 
 use super::ExternalSystem;
+use super::attachment::Attachment;
+use super::file::SystemFile;
+use super::probe::Prober;
 use super::probe_spec::{AdminSpec, Probe, Steps};
+use super::roles::Layout;
+use super::status::Status;
 use super::template::Scope;
+use super::variables::Variables;
 use crate::{ClusterAdmin, Contact};
 
 /// The default time limit of a step.
@@ -38,39 +44,35 @@ impl Steps {
     }
 }
 
-impl ExternalSystem {
+/// Runs the requests that change a cluster.
+#[derive(Clone, Copy)]
+pub(super) struct Admin<'a> {
+    pub(super) file: &'a SystemFile,
+    pub(super) layout: &'a Layout,
+    pub(super) attachment: &'a Attachment,
+    pub(super) variables: Variables<'a>,
+    pub(super) prober: Prober<'a>,
+    pub(super) status: Status<'a>,
+}
+
+impl Admin<'_> {
     /// Runs a named action on `node`, and returns the start of the last reply.
     pub(super) fn run_action(&self, name: &str, node: NodeId) -> anyhow::Result<String> {
         let steps = self.file.actions.get(name).context("the system file has no such action")?;
-        self.run_requests(steps, node, self.scope_at(node, self.hosts()?), STEP_TIMEOUT)
-    }
-
-    fn run_requests(
-        &self,
-        steps: &Steps,
-        node: NodeId,
-        mut scope: Scope<'_>,
-        timeout: Duration,
-    ) -> anyhow::Result<String> {
-        let mut last = Foreign::default();
-        for (number, step) in (1..).zip(&steps.0) {
-            let reply = self.run_probe(step, node, &scope, timeout).and_then(|it| it.check().map(|()| it));
-            let reply = reply.with_context(|| format!("step {number} on {node}"))?;
-            (scope, last) = (reply.bind(scope), reply.text);
-        }
-        Ok(last.excerpt())
+        self.run_requests(steps, node, self.variables.scope_at(node, self.attachment.hosts()?), STEP_TIMEOUT)
     }
 
     /// Sends the requests of a change until `is_done`. Without that evidence, their success counts.
-    fn change(
+    pub(super) fn change(
         &self,
         steps: Option<&Steps>,
         target: NodeId,
         limit: Duration,
         is_done: Option<&dyn Fn() -> bool>,
     ) -> anyhow::Result<()> {
-        let (steps, hosts) = (steps.context("the system file lacks this command in [admin]")?, self.hosts()?);
-        let peers = self.peers(NodeId(1), hosts);
+        let (steps, hosts) =
+            (steps.context("the system file lacks this command in [admin]")?, self.attachment.hosts()?);
+        let peers = self.layout.peers(NodeId(1), hosts);
         ensure!(peers.contains_key(&target), "{target} is not in this cluster");
         let (deadline, mut last) = (Instant::now() + limit, anyhow!("no time was left"));
         let is_visible = || is_done.is_some_and(|is_done| is_done());
@@ -83,9 +85,13 @@ impl ExternalSystem {
             }
             let leader = peers.keys().copied().find(|&node| self.leads(node));
             let node = leader.unwrap_or(fallback);
-            let mut scope = self.scope_about(target, hosts, node);
-            if let Some(Ok(reply)) =
-                self.file.admin.member.as_ref().map(|it| self.run_probe(it, node, &scope, PROBE_TIMEOUT))
+            let mut scope = self.variables.scope_about(target, hosts, node);
+            if let Some(Ok(reply)) = self
+                .file
+                .admin
+                .member
+                .as_ref()
+                .map(|it| self.prober.run_probe(it, node, &scope, PROBE_TIMEOUT))
             {
                 scope = reply.bind(scope);
             }
@@ -110,7 +116,12 @@ impl ExternalSystem {
         bail!(last)
     }
 
-    fn change_members(&self, target: NodeId, belongs: bool, limit: Duration) -> Result<(), String> {
+    pub(super) fn change_members(
+        &self,
+        target: NodeId,
+        belongs: bool,
+        limit: Duration,
+    ) -> Result<(), String> {
         let admin = &self.file.admin;
         let is_done = || self.is_member(target) == Some(belongs);
         let steps = if belongs { &admin.add } else { &admin.remove };
@@ -118,35 +129,58 @@ impl ExternalSystem {
             .map_err(|error| format!("{error:#}"))
     }
 
+    pub(super) fn leads(&self, node: NodeId) -> bool {
+        self.status.role(node, PROBE_TIMEOUT).is_some_and(|view| view.groups[0].leads)
+    }
+
+    fn run_requests(
+        &self,
+        steps: &Steps,
+        node: NodeId,
+        mut scope: Scope<'_>,
+        timeout: Duration,
+    ) -> anyhow::Result<String> {
+        let mut last = Foreign::default();
+        for (number, step) in (1..).zip(&steps.0) {
+            let reply =
+                self.prober.run_probe(step, node, &scope, timeout).and_then(|it| it.check().map(|()| it));
+            let reply = reply.with_context(|| format!("step {number} on {node}"))?;
+            (scope, last) = (reply.bind(scope), reply.text);
+        }
+        Ok(last.excerpt())
+    }
+
     /// Returns whether `target` is a member, if all other nodes that answer agree.
     fn is_member(&self, target: NodeId) -> Option<bool> {
-        let (probe, hosts) = (self.file.admin.member.as_ref()?, self.hosts.get()?);
+        let (probe, hosts) = (self.file.admin.member.as_ref()?, self.attachment.hosts.get()?);
         let mut answers =
-            self.peers(target, hosts).into_keys().filter(|&node| node != target).filter_map(|node| {
-                let scope = self.scope_about(target, hosts, node);
-                let reply = self.run_probe(probe, node, &scope, PROBE_TIMEOUT).ok()?;
+            self.layout.peers(target, hosts).into_keys().filter(|&node| node != target).filter_map(|node| {
+                let scope = self.variables.scope_about(target, hosts, node);
+                let reply = self.prober.run_probe(probe, node, &scope, PROBE_TIMEOUT).ok()?;
                 reply.check_answered().ok().map(|()| reply.check().is_ok())
             });
         let first = answers.next()?;
         answers.all(|answer| answer == first).then_some(first)
     }
-
-    fn leads(&self, node: NodeId) -> bool {
-        self.role(node, PROBE_TIMEOUT).is_some_and(|view| view.groups[0].leads)
-    }
 }
 
 impl ClusterAdmin for ExternalSystem {
     fn add(&self, contact: &Contact, _group: u32, node: NodeId, _address: &str) -> Result<(), String> {
-        self.change_members(node, true, contact.deadline)
+        self.administration().change_members(node, true, contact.deadline)
     }
 
     fn remove(&self, contact: &Contact, _group: u32, node: NodeId) -> Result<(), String> {
-        self.change_members(node, false, contact.deadline)
+        self.administration().change_members(node, false, contact.deadline)
     }
 
     fn transfer(&self, contact: &Contact, _group: u32, to: NodeId) -> Result<(), String> {
-        self.change(self.file.admin.transfer.as_ref(), to, contact.deadline, Some(&|| self.leads(to)))
+        self.administration()
+            .change(
+                self.file.admin.transfer.as_ref(),
+                to,
+                contact.deadline,
+                Some(&|| self.administration().leads(to)),
+            )
             .map_err(|error| format!("{error:#}"))
     }
 }

@@ -8,14 +8,19 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use ordeal_base::node_id::NodeId;
 
-use super::file::Argv;
-use super::{ExternalSystem, printable};
+use super::attachment::Attachment;
+use super::definition::Definition;
+use super::file::{Argv, SystemFile};
+use super::launch::Programs;
+use super::printable;
+use super::roles::Layout;
+use super::variables::Variables;
+use super::volumes::Volumes;
 use crate::sdk::Outlet;
 
 /// The name of the workload.
@@ -79,46 +84,24 @@ impl Kind {
     }
 }
 
-impl ExternalSystem {
-    /// Returns the names of the workloads. A file that has images and names none may have commands in them.
-    pub(super) fn workloads(&self) -> Vec<String> {
-        let mut names = self.file.workloads.clone();
-        let is_implied = self.file.commands.is_some() || (names.is_empty() && self.file.has_image());
-        if is_implied && !names.iter().any(|name| name == WORKLOAD) {
-            names.push(WORKLOAD.to_owned());
-        }
-        names
-    }
+/// Finds the user's commands, and creates their processes.
+#[derive(Clone, Copy)]
+pub struct Commands<'a> {
+    pub(super) file: &'a SystemFile,
+    pub(super) layout: &'a Layout,
+    pub(super) here: &'a Path,
+    pub(super) attachment: &'a Attachment,
+    pub(super) definition: Definition<'a>,
+    pub(super) variables: Variables<'a>,
+    pub(super) volumes: Volumes<'a>,
+    pub(super) programs: Programs<'a>,
+}
 
-    /// Returns whether the workload with this name is that of the commands.
-    pub fn is_commands(&self, workload: &str) -> bool {
-        workload == WORKLOAD
-            && !self.file.workload.contains_key(WORKLOAD)
-            && (self.file.commands.is_some() || self.file.has_image())
-    }
-
-    /// Names the workload of the run, on which the roles depend.
-    pub fn select_workload(&self, name: &str) {
-        self.runs_commands.store(self.is_commands(name), Ordering::Relaxed);
-        self.previous().iter().for_each(|previous| previous.select_workload(name));
-    }
-
-    /// Returns whether commands are the workload.
-    pub fn runs_commands(&self) -> bool {
-        self.runs_commands.load(Ordering::Relaxed)
-    }
-
+impl Commands<'_> {
     /// Returns whether the file or a loaded image has any command.
     pub fn has_commands(&self) -> bool {
-        self.has_host_commands() || self.layout.nodes.keys().any(|&node| self.has_commands_in(node))
-    }
-
-    pub(super) fn has_host_commands(&self) -> bool {
-        self.file.commands.as_ref().is_some_and(|it| it.dir.is_some())
-    }
-
-    pub(super) fn has_commands_in(&self, node: NodeId) -> bool {
-        !self.find_in(Some(node), Path::new(IMAGE_DIR)).is_empty()
+        self.definition.has_host_commands()
+            || self.layout.nodes.keys().any(|&node| self.has_commands_in(node))
     }
 
     /// Returns how long a command may take while there are no faults.
@@ -151,6 +134,81 @@ impl ExternalSystem {
         templates.into_keys().collect()
     }
 
+    /// Returns the executables beside the commands whose names have no known prefix.
+    pub fn misnamed(&self, commands: &[TestCommand]) -> BTreeSet<String> {
+        let dirs = BTreeSet::from_iter(commands.iter().filter_map(|it| Some((it.node, it.path.parent()?))));
+        let files = dirs.into_iter().flat_map(|(node, dir)| {
+            let is_executable = move |name: &String| {
+                let file = self.locate(node, &dir.join(name)).and_then(|path| path.metadata().ok());
+                file.is_some_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+            };
+            self.entries(node, dir).into_iter().filter(is_executable)
+        });
+        files.filter(|name| Kind::of(name).is_none() && !name.starts_with("helper_")).collect()
+    }
+
+    /// Returns whether a command can enter the container of a node, which takes a moment after the node's start.
+    pub fn can_enter(&self, node: NodeId) -> bool {
+        let dir = self
+            .attachment
+            .cluster_dir
+            .get()
+            .map(|cluster| self.layout.data_dir(node, cluster).with_file_name("machine"));
+        dir.is_some_and(|dir| ordeal_lab::machine::is_running(&dir))
+    }
+
+    /// Returns the process of a command. On the host it runs in `dir`.
+    pub fn command_process(
+        &self,
+        command: &TestCommand,
+        dir: &Path,
+        (outlet, can_stop_faults): (&Outlet, bool),
+    ) -> anyhow::Result<Command> {
+        let words = [command.path.to_string_lossy().into_owned()];
+        let scope = self.variables.scope_at(command.node.unwrap_or(NodeId(1)), self.attachment.hosts()?);
+        let env = self.file.commands.as_ref().map(|it| it.env.clone()).unwrap_or_default();
+        let Some(node) = command.node else {
+            let mut command = scope.command(&Argv::literal(&words).expect("there is a word"), &env)?;
+            command.current_dir(dir).envs(outlet.variables(can_stop_faults));
+            return Ok(command);
+        };
+        let mut process = self.programs.exec_process(node, &words)?;
+        for (name, value) in &env {
+            process.set_variable(name, &scope.render(&value.0)?);
+        }
+        process.report_to(outlet, can_stop_faults);
+        Ok(process.wrapped())
+    }
+
+    pub(super) fn has_commands_in(&self, node: NodeId) -> bool {
+        !self.find_in(Some(node), Path::new(IMAGE_DIR)).is_empty()
+    }
+
+    /// Returns the commands in the directory of `[commands]`, which is a template or has templates.
+    pub(super) fn host_commands(&self) -> anyhow::Result<Vec<TestCommand>> {
+        let Some(dir) = self.file.commands.as_ref().and_then(|it| it.dir.as_ref()) else {
+            return Ok(Vec::new());
+        };
+        let dir = self.here.join(self.definition.scope().render(dir)?);
+        let dir = dir.canonicalize().with_context(|| {
+            format!("the directory {}\nhint: check `dir` in [commands]", printable(&dir.to_string_lossy()))
+        })?;
+        let found = Some(self.commands_in(None, &dir)).filter(|it| !it.is_empty());
+        let found = found.unwrap_or_else(|| self.find_in(None, &dir));
+        let prefixes = COMMAND_PREFIXES.map(|(prefix, _)| prefix).join(", ");
+        ensure!(
+            !found.is_empty(),
+            "{} has no commands\nhint: their names start with {prefixes}",
+            printable(&dir.to_string_lossy())
+        );
+        Ok(found)
+    }
+
+    /// Returns where the harness finds a file of a node's first start, or of the host.
+    pub(super) fn locate(&self, node: Option<NodeId>, path: &Path) -> Option<PathBuf> {
+        node.map_or(Some(path.to_owned()), |node| self.volumes.initial_file(node, path))
+    }
+
     fn all_templates(&self) -> anyhow::Result<Templates> {
         let (mut found, mut templates) = (self.host_commands()?, Templates::new());
         // Without roles, only the first node is certain to exist.
@@ -181,76 +239,6 @@ impl ExternalSystem {
         Ok(templates)
     }
 
-    /// Returns the executables beside the commands whose names have no known prefix.
-    pub fn misnamed(&self, commands: &[TestCommand]) -> BTreeSet<String> {
-        let dirs = BTreeSet::from_iter(commands.iter().filter_map(|it| Some((it.node, it.path.parent()?))));
-        let files = dirs.into_iter().flat_map(|(node, dir)| {
-            let is_executable = move |name: &String| {
-                let file = self.locate(node, &dir.join(name)).and_then(|path| path.metadata().ok());
-                file.is_some_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
-            };
-            self.entries(node, dir).into_iter().filter(is_executable)
-        });
-        files.filter(|name| Kind::of(name).is_none() && !name.starts_with("helper_")).collect()
-    }
-
-    /// Returns whether a command can enter the container of a node, which takes a moment after the node's start.
-    pub fn can_enter(&self, node: NodeId) -> bool {
-        let dir =
-            self.cluster_dir.get().map(|cluster| self.data_dir(node, cluster).with_file_name("machine"));
-        dir.is_some_and(|dir| ordeal_lab::machine::is_running(&dir))
-    }
-
-    /// Returns whether a node gets any faults.
-    pub fn takes_faults(&self, node: NodeId) -> bool {
-        let mut roles =
-            self.roles().into_iter().filter(|role| role.name.is_empty() || role.nodes.contains(&node));
-        roles.any(|role| role.faults.is_none_or(|kinds| !kinds.is_empty()))
-    }
-
-    /// Returns the process of a command. On the host it runs in `dir`.
-    pub fn command_process(
-        &self,
-        command: &TestCommand,
-        dir: &Path,
-        (outlet, can_stop_faults): (&Outlet, bool),
-    ) -> anyhow::Result<Command> {
-        let words = [command.path.to_string_lossy().into_owned()];
-        let scope = self.scope_at(command.node.unwrap_or(NodeId(1)), self.hosts()?);
-        let env = self.file.commands.as_ref().map(|it| it.env.clone()).unwrap_or_default();
-        let Some(node) = command.node else {
-            let mut command = scope.command(&Argv::literal(&words).expect("there is a word"), &env)?;
-            command.current_dir(dir).envs(outlet.variables(can_stop_faults));
-            return Ok(command);
-        };
-        let mut process = self.exec_process(node, &words)?;
-        for (name, value) in &env {
-            process.set_variable(name, &scope.render(&value.0)?);
-        }
-        process.report_to(outlet, can_stop_faults);
-        Ok(process.wrapped())
-    }
-
-    /// Returns the commands in the directory of `[commands]`, which is a template or has templates.
-    pub(super) fn host_commands(&self) -> anyhow::Result<Vec<TestCommand>> {
-        let Some(dir) = self.file.commands.as_ref().and_then(|it| it.dir.as_ref()) else {
-            return Ok(Vec::new());
-        };
-        let dir = self.here.join(self.scope().render(dir)?);
-        let dir = dir.canonicalize().with_context(|| {
-            format!("the directory {}\nhint: check `dir` in [commands]", printable(&dir.to_string_lossy()))
-        })?;
-        let found = Some(self.commands_in(None, &dir)).filter(|it| !it.is_empty());
-        let found = found.unwrap_or_else(|| self.find_in(None, &dir));
-        let prefixes = COMMAND_PREFIXES.map(|(prefix, _)| prefix).join(", ");
-        ensure!(
-            !found.is_empty(),
-            "{} has no commands\nhint: their names start with {prefixes}",
-            printable(&dir.to_string_lossy())
-        );
-        Ok(found)
-    }
-
     /// Returns the commands of the templates in `dir`, which is on a node or on the host.
     fn find_in(&self, node: Option<NodeId>, dir: &Path) -> Vec<TestCommand> {
         self.entries(node, dir).into_iter().flat_map(|name| self.commands_in(node, &dir.join(name))).collect()
@@ -274,13 +262,8 @@ impl ExternalSystem {
     fn entries(&self, node: Option<NodeId>, dir: &Path) -> BTreeSet<String> {
         let own =
             self.locate(node, dir).and_then(|dir| fs::read_dir(dir).ok()).into_iter().flatten().flatten();
-        let mounted = node.into_iter().flat_map(|node| self.mount_points_in(node, dir));
+        let mounted = node.into_iter().flat_map(|node| self.volumes.mount_points_in(node, dir));
         own.map(|entry| entry.file_name()).chain(mounted).filter_map(|name| name.into_string().ok()).collect()
-    }
-
-    /// Returns where the harness finds a file of a node's first start, or of the host.
-    pub(super) fn locate(&self, node: Option<NodeId>, path: &Path) -> Option<PathBuf> {
-        node.map_or(Some(path.to_owned()), |node| self.initial_file(node, path))
     }
 }
 

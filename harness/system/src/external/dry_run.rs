@@ -7,75 +7,95 @@ use ordeal_base::node_id::NodeId;
 use ordeal_lab::machine::Entry;
 
 use super::template::{Hosts, MissingProgram};
-use super::{ExternalSystem, PROBE_TIMEOUT, admin, expansion, hosts_of};
+use super::{ExternalSystem, PROBE_TIMEOUT, admin, expansion, hosts_of, jobs, states, version};
 use crate::Place;
 
 /// The size of the imaginary cluster on which templates are checked: the largest, so that any index is valid.
 const SAMPLE_NODES: u32 = 15;
 
-impl ExternalSystem {
+/// Renders the templates of all parts.
+#[derive(Clone, Copy)]
+pub(super) struct DryRun<'a> {
+    pub(super) system: &'a ExternalSystem,
+}
+
+impl DryRun<'_> {
     /// Renders every template for a sample cluster, starts nothing, and returns the errors.
-    pub(super) fn dry_run(&self) -> Vec<anyhow::Error> {
+    pub(super) fn errors(&self) -> Vec<anyhow::Error> {
         expansion::as_one_file(|| self.render_all())
     }
 
     fn render_all(&self) -> Vec<anyhow::Error> {
-        let file = &self.file;
+        let file = &self.system.file;
         let mut errors = Vec::new();
         // Templates often treat the first node specially.
-        let nodes = self.layout.nodes.keys().copied().take(self.layout.size().map_or(2, |_| usize::MAX));
+        let nodes = self
+            .system
+            .layout
+            .nodes
+            .keys()
+            .copied()
+            .take(self.system.layout.size().map_or(2, |_| usize::MAX));
         for node in nodes {
             let place = Place { joins: node != NodeId(1), ..sample_place(node) };
             self.dry_run_node(&place, &mut |key, error| {
-                errors.extend(error.map(|error| self.layout.table(node).in_context(error.context(key))));
+                errors
+                    .extend(error.map(|error| self.system.layout.table(node).in_context(error.context(key))));
             });
         }
         let mut note = |key: &'static str, error: Option<anyhow::Error>| {
             errors.extend(error.map(|error| error.context(key)));
         };
-        file.workload.keys().for_each(|name| note("[workload]", self.own_workload(name).err()));
+        file.workload
+            .keys()
+            .for_each(|name| note("[workload]", self.system.definition().own_workload(name).err()));
         note(
             "version",
-            file.version.as_ref().and_then(|it| self.scope().command(it, &BTreeMap::new()).err()),
+            file.version
+                .as_ref()
+                .and_then(|it| self.system.definition().scope().command(it, &BTreeMap::new()).err()),
         );
-        note("`min_version`", self.min_version().err());
-        note("[commands]", self.host_commands().err());
+        note("`min_version`", version::min_version(self.system.definition()).err());
+        note("[commands]", self.system.commands().host_commands().err());
         let hosts = hosts_of(&sample_place(NodeId(1))).expect("valid addresses");
         for value in file.commands.iter().flat_map(|it| it.env.values()) {
-            note("[commands]", self.scope_at(NodeId(1), &hosts).render(&value.0).err());
+            note("[commands]", self.system.variables().scope_at(NodeId(1), &hosts).render(&value.0).err());
         }
-        note("[jobs]", self.job_settings().err());
-        note("`snapshot_lag`", self.snapshot_lag().err());
-        note("[states]", self.states().err());
-        note("`durable_copies`", self.durable_copies().err());
-        note("`opt_in_faults`", self.opt_in_faults().err());
-        note("[defaults]", self.defaults(None).err());
+        note("[jobs]", jobs::job_settings(self.system.definition()).err());
+        note("`snapshot_lag`", self.system.definition().snapshot_lag().err());
+        note("[states]", states::states(self.system.definition()).err());
+        note("`durable_copies`", self.system.definition().durable_copies().err());
+        note("`opt_in_faults`", self.system.definition().opt_in_faults().err());
+        note("[defaults]", self.system.definition().defaults(None).err());
         errors
     }
 
     fn dry_run_node(&self, place: &Place, note: &mut dyn FnMut(&'static str, Option<anyhow::Error>)) {
         let (node, file, hosts) =
-            (place.node, self.file_of(place.node), hosts_of(place).expect("valid addresses"));
-        let scope = self.node_scope(place).expect("valid addresses");
+            (place.node, self.system.layout.file_of(place.node), hosts_of(place).expect("valid addresses"));
+        let scope = self.system.variables().node_scope(place).expect("valid addresses");
         let starting = scope.clone().with("bootstrap", node == NodeId(1));
         for (table, programs, scope) in
             [("[[process]]", &file.process, &starting), ("[[init]]", &file.init, &scope)]
         {
-            programs.iter().for_each(|it| note(table, self.process(place, scope, it, Entry::Main).err()));
+            programs.iter().for_each(|it| {
+                note(table, self.system.programs().process(place, scope, it, Entry::Main).err())
+            });
         }
-        let is_of_first_role = self.group_of(node) == 1 && !self.layout.table(node).is_job;
+        let is_of_first_role =
+            self.system.layout.group_of(node) == 1 && !self.system.layout.table(node).is_job;
         if is_of_first_role {
-            for error in self.dry_run_setup(scope.clone()) {
+            for error in self.system.setup().dry_run_setup(scope.clone()) {
                 note("[[setup]]", Some(error));
             }
         }
-        note("`stop_signal`", self.stop_signals(place).err());
+        note("`stop_signal`", self.system.programs().stop_signals(place).err());
         note("[files]", file.files.values().find_map(|text| scope.render(text).err()));
-        note("`log_files`", self.log_paths(place).err());
+        note("`log_files`", self.system.programs().log_paths(place).err());
         if let Some(probe) = &file.ready {
-            note("[ready]", probe.dry_run(&self.scope_before_setup(node, &hosts)).err());
+            note("[ready]", probe.dry_run(&self.system.variables().scope_before_setup(node, &hosts)).err());
         }
-        let scope = self.scope_at(node, &hosts);
+        let scope = self.system.variables().scope_at(node, &hosts);
         note("[[after_start]]", admin::dry_run(&file.after_start, scope.clone()).err());
         let probes =
             [("[leader]", &file.leader), ("[applied]", &file.applied), ("[snapshots]", &file.snapshots)];
@@ -88,10 +108,16 @@ impl ExternalSystem {
         }
         if is_of_first_role {
             file.actions.values().for_each(|steps| note("[actions]", steps.dry_run(&scope).err()));
-            note("[admin]", file.admin.dry_run(&self.scope_about(NodeId(1), &hosts, node)).err());
+            note(
+                "[admin]",
+                file.admin.dry_run(&self.system.variables().scope_about(NodeId(1), &hosts, node)).err(),
+            );
         }
-        if file.has_client() && self.layout.table(node).serves() {
-            note("[client]", self.node_client(node, &hosts, PROBE_TIMEOUT, &Default::default()).err());
+        if file.has_client() && self.system.layout.table(node).serves() {
+            note(
+                "[client]",
+                self.system.clients().node_client(node, &hosts, PROBE_TIMEOUT, &Default::default()).err(),
+            );
         }
     }
 }

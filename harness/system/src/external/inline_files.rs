@@ -3,7 +3,8 @@
 //! They are on no node's disk, so no fault reaches them. Each is stored under a keyed digest of its contents, which lets the two
 //! versions of an upgrade have different texts at one path.
 
-use std::fs::{self, Permissions};
+use std::fs;
+use std::fs::Permissions;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use ordeal_lab::machine::Mount;
 use ordeal_output::secrets;
 use serde::Deserialize;
 
-use super::ExternalSystem;
+use super::roles::Layout;
 
 const DIR: &str = "inline";
 const DEFAULT_MODE: u32 = 0o444;
@@ -52,21 +53,19 @@ impl InlineFile {
     }
 }
 
-impl ExternalSystem {
-    /// Writes those of all nodes and jobs. `cluster` is the directory of the nodes.
-    pub(super) fn write_inline_files(&self, cluster: &Path) -> anyhow::Result<()> {
-        for (target, file) in self.layout.tables.iter().flat_map(|table| &table.file.inline_files) {
-            file.write(cluster).with_context(|| format!("write the inline file {target:?}"))?;
-        }
-        Ok(())
+/// Writes those of all nodes and jobs. `cluster` is the directory of the nodes.
+pub(super) fn write_inline_files(layout: &Layout, cluster: &Path) -> anyhow::Result<()> {
+    for (target, file) in layout.tables.iter().flat_map(|table| &table.file.inline_files) {
+        file.write(cluster).with_context(|| format!("write the inline file {target:?}"))?;
     }
+    Ok(())
+}
 
-    pub(super) fn inline_mounts(&self, node: NodeId, cluster: &Path) -> Vec<Mount> {
-        let mount = |(target, file): (&String, &InlineFile)| Mount {
-            source: Some(file.path(cluster)),
-            target: target.into(),
-            is_read_only: true,
-        };
-        self.file_of(node).inline_files.iter().map(mount).collect()
-    }
+pub(super) fn inline_mounts(layout: &Layout, node: NodeId, cluster: &Path) -> Vec<Mount> {
+    let mount = |(target, file): (&String, &InlineFile)| Mount {
+        source: Some(file.path(cluster)),
+        target: target.into(),
+        is_read_only: true,
+    };
+    layout.file_of(node).inline_files.iter().map(mount).collect()
 }

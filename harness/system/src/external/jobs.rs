@@ -4,23 +4,22 @@
 //! the disk reaches it.
 
 use std::fmt;
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use ordeal_base::node_id::NodeId;
-use ordeal_lab::machine::Mount;
 use serde::{Deserialize, Serialize};
 
+use super::definition::Definition;
+use super::excerpt;
 use super::file::{Scalar, Timeout};
-use super::{ExternalSystem, NodeProcess, excerpt};
 
 /// The name of the workload.
 pub const WORKLOAD: &str = "jobs";
 /// Names a node's file.
 pub const EFFECTS_VARIABLE: &str = "ORDEAL_EFFECTS";
-const CONTAINER_FILE: &str = "/.ordeal-effects";
+pub(super) const CONTAINER_FILE: &str = "/.ordeal-effects";
 /// Many queues deliver a job again 30 to 90 s after its worker has died.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The default limit of the whole wait is the longer of this time and so many idle timeouts.
@@ -77,50 +76,23 @@ impl fmt::Display for Promise {
     }
 }
 
-impl ExternalSystem {
-    /// Returns whether the file lists the built-in workload, and not one of its own with that name.
-    pub fn takes_jobs(&self) -> bool {
-        self.file.workloads.iter().any(|name| name == WORKLOAD) && !self.file.workload.contains_key(WORKLOAD)
-    }
-
-    pub fn job_settings(&self) -> anyhow::Result<JobSettings> {
-        ensure!(
-            self.file.jobs.is_none() || self.takes_jobs(),
-            "the table is for the built-in workload `jobs`\nhint: add \"jobs\" to `workloads`"
-        );
-        let spec = self.file.jobs.clone().unwrap_or_default();
-        let render = |value: Option<Scalar>| value.map(|value| self.scope().render(&value.0)).transpose();
-        let promise = render(spec.promise)?.map(|text| parse_promise(&text)).transpose()?;
-        let idle_timeout = parse_time(render(spec.idle_timeout)?).context("`idle_timeout`")?;
-        let idle_timeout = idle_timeout.unwrap_or(IDLE_TIMEOUT);
-        let wait_limit = parse_time(render(spec.wait_limit)?).context("`wait_limit`")?;
-        let wait_limit = wait_limit.unwrap_or(WAIT_LIMIT.max(WAIT_LIMIT_IDLE_TIMEOUTS * idle_timeout));
-        ensure!(
-            wait_limit > idle_timeout,
-            "`wait_limit` must exceed `idle_timeout`, which is {idle_timeout:?}\nhint: raise it, or leave it out"
-        );
-        Ok(JobSettings { promise: promise.unwrap_or(Promise::AtLeastOnce), idle_timeout, wait_limit })
-    }
-
-    /// Gives a process that is about to start the file of its node. That does not depend on the run's workload,
-    /// because the workers rely on the variable.
-    pub(super) fn provide_effects_file(&self, node: NodeId, process: &mut NodeProcess) -> anyhow::Result<()> {
-        let Some(cluster) = self.cluster_dir.get().filter(|_| self.takes_jobs()) else { return Ok(()) };
-        let mut path = effects_file(cluster, node);
-        fs::create_dir_all(effects_dir(cluster))
-            .and_then(|()| File::options().create(true).append(true).open(&path))
-            .with_context(|| format!("create {}", path.display()))?;
-        if let Some(machine) = process.machine.as_mut().filter(|machine| machine.container.is_some()) {
-            machine.mounts.push(Mount {
-                source: Some(path),
-                target: CONTAINER_FILE.into(),
-                is_read_only: false,
-            });
-            path = CONTAINER_FILE.into();
-        }
-        process.set_variable(EFFECTS_VARIABLE, &path.to_string_lossy());
-        Ok(())
-    }
+pub(super) fn job_settings(definition: Definition<'_>) -> anyhow::Result<JobSettings> {
+    ensure!(
+        definition.file.jobs.is_none() || definition.takes_jobs(),
+        "the table is for the built-in workload `jobs`\nhint: add \"jobs\" to `workloads`"
+    );
+    let spec = definition.file.jobs.clone().unwrap_or_default();
+    let render = |value: Option<Scalar>| value.map(|value| definition.scope().render(&value.0)).transpose();
+    let promise = render(spec.promise)?.map(|text| parse_promise(&text)).transpose()?;
+    let idle_timeout = parse_time(render(spec.idle_timeout)?).context("`idle_timeout`")?;
+    let idle_timeout = idle_timeout.unwrap_or(IDLE_TIMEOUT);
+    let wait_limit = parse_time(render(spec.wait_limit)?).context("`wait_limit`")?;
+    let wait_limit = wait_limit.unwrap_or(WAIT_LIMIT.max(WAIT_LIMIT_IDLE_TIMEOUTS * idle_timeout));
+    ensure!(
+        wait_limit > idle_timeout,
+        "`wait_limit` must exceed `idle_timeout`, which is {idle_timeout:?}\nhint: raise it, or leave it out"
+    );
+    Ok(JobSettings { promise: promise.unwrap_or(Promise::AtLeastOnce), idle_timeout, wait_limit })
 }
 
 /// Returns the file of a node. `cluster` is the directory of the nodes.

@@ -1,29 +1,35 @@
 //! Turns the programs of a system file into processes: on the host, on a machine of their own, or in an image.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::fs::File;
 use std::io::Read;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
 use ordeal_base::node_id::NodeId;
 use ordeal_lab::clocks::follows_exec;
-use ordeal_lab::image::Image;
-use ordeal_lab::machine::{Container, Entry, Machine, OUTPUT_DIR_VARIABLE, Stdin};
+use ordeal_lab::machine::{Container, Entry, Machine, Mount, OUTPUT_DIR_VARIABLE, Stdin};
 use ordeal_lab::sandbox::command::Launch;
-use ordeal_output::exit::Explanation;
-use ordeal_output::secrets::mask_error;
 
+use super::attachment::Attachment;
+use super::captures::Captures;
+use super::definition::Definition;
 use super::dry_run::sample_place;
 use super::file::{Argv, Program};
+use super::images::Images;
+use super::jobs::{CONTAINER_FILE, EFFECTS_VARIABLE, effects_dir, effects_file};
 use super::probe_spec::Probe;
+use super::roles::Layout;
 use super::template::Scope;
-use super::{ExternalSystem, printable};
+use super::variables::Variables;
+use super::volumes::Volumes;
+use super::{ExternalSystem, names};
 use crate::Place;
-use crate::build::hash_files;
-use crate::sdk::Outlet;
+use crate::sdk::{Outlet, Reporting};
 
 /// SIGRTMIN to SIGRTMAX, as Docker numbers them.
 const REAL_TIME_SIGNALS: std::ops::RangeInclusive<i32> = 34..=64;
@@ -69,103 +75,60 @@ impl NodeProcess {
     }
 }
 
-impl ExternalSystem {
-    /// Fetches and unpacks the images. Only a process outside the sandbox can reach a registry.
-    pub fn load_images(&self) -> anyhow::Result<()> {
-        if self.images.get().is_none() {
-            // Every start comes through here once, and a warning may explain why an image is not found.
-            self.print_warnings();
-            let mut images = BTreeMap::new();
-            for reference in self.layout.nodes.values().filter_map(|node| node.image.as_ref()) {
-                if !images.contains_key(reference) {
-                    let pinned = self.file.digests.get(reference).map(String::as_str);
-                    let image = Image::load(reference, &self.here, pinned).map_err(|error| {
-                        let install =
-                            self.file.install.as_ref().map(|it| format!("\nhint: {}", printable(it)));
-                        let hint = if Explanation::of(&error).hints.is_empty() {
-                            Some("\nhint: check `image`")
-                        } else {
-                            None
-                        };
-                        anyhow!(
-                            "image {}: {error:#}{}",
-                            printable(reference),
-                            install.as_deref().or(hint).unwrap_or_default()
-                        )
-                    });
-                    images.insert(reference.clone(), image.map_err(mask_error)?);
-                }
-            }
-            self.images.get_or_init(|| images);
-        }
-        self.previous().map_or(Ok(()), ExternalSystem::load_images)
-    }
+/// Creates the processes of the nodes and jobs. It starts none.
+#[derive(Clone, Copy)]
+pub struct Programs<'a> {
+    pub(super) layout: &'a Layout,
+    pub(super) attachment: &'a Attachment,
+    pub(super) reporting: &'a Reporting,
+    pub(super) runs_commands: bool,
+    /// Gives the version that a node runs during an upgrade.
+    pub(super) system: &'a ExternalSystem,
+    pub(super) definition: Definition<'a>,
+    pub(super) images: Images<'a>,
+    pub(super) captures: Captures<'a>,
+    pub(super) variables: Variables<'a>,
+    pub(super) volumes: Volumes<'a>,
+}
 
-    /// Returns the image of a node, once the images are loaded.
-    pub fn image_of(&self, node: NodeId) -> Option<&Image> {
-        self.images.get()?.get(self.layout.nodes.get(&node)?.image.as_ref()?)
-    }
-
-    /// Returns the id of each image, by its reference.
-    pub(super) fn digests(&self) -> BTreeMap<String, String> {
-        let images = self.images.get().into_iter().flatten();
-        images.map(|(reference, image)| (reference.clone(), image.id.clone())).collect()
-    }
-
-    /// Describes the build: the version, the ids of the images, and a hash of the files that the nodes' commands name.
-    pub fn build(&self) -> anyhow::Result<String> {
-        let mut parts = vec![self.check_installed()?.to_owned()];
-        parts.extend(self.file.version.is_some().then(|| self.image_ids()));
-        let mut files = Vec::new();
-        for (node, _) in self.layout.samples().filter(|(_, node)| node.image.is_none()) {
-            for NodeProcess { command, .. } in self.node_processes(&sample_place(node), true)? {
-                files.extend(command.get_args().chain([command.get_program()]).map(PathBuf::from));
-            }
-        }
-        parts.extend(hash_files(files.into_iter().filter(|path| path.is_absolute())));
-        parts.retain(|part| !part.is_empty());
-        Ok(parts.join(", "))
-    }
-
-    pub(super) fn image_ids(&self) -> String {
-        Vec::from_iter(self.digests().into_values().map(|id| id[.."sha256:".len() + 12].to_owned()))
-            .join(", ")
-    }
-
-    /// Returns the data directory of a node or a job. `cluster` is the directory of the nodes.
-    pub fn data_dir(&self, node: NodeId, cluster: &Path) -> PathBuf {
-        match self.layout.table(node).is_job {
-            true => cluster
-                .join("jobs")
-                .join(format!("{}-{}", self.layout.nodes[&node].names[0], node.0))
-                .join("data"),
-            false => cluster.join(node.to_string()).join("data"),
-        }
-    }
-
-    /// Returns whether nodes have names and mounts of their own. Other files behave as in earlier releases.
-    pub(super) fn has_machines(&self) -> bool {
-        let file = &self.file;
-        let keys = [&file.image, &file.hostname, &file.data_dir];
-        !file.roles.is_empty() || !file.aliases.is_empty() || keys.iter().any(|key| key.is_some())
+impl Programs<'_> {
+    /// Returns why the clocks of a node cannot be changed, if they cannot: it starts its server with `exec`, which they
+    /// do not survive on this machine.
+    pub fn clock_obstacle(&self, node: NodeId) -> Option<String> {
+        let script = || {
+            let processes = self.node_processes(&sample_place(node), true).ok()?;
+            let (program, mut magic) = (Path::new(processes[0].command.get_program()), [0; 2]);
+            File::open(program).ok()?.read_exact(&mut magic).ok()?;
+            (magic == *b"#!").then(|| format!("the script {}", program.display()))
+        };
+        let wrapper =
+            self.layout.file_of(node).image.as_ref().map(|_| "an image".to_owned()).or_else(script)?;
+        (!follows_exec()).then(|| format!("this machine cannot follow {wrapper}"))
     }
 
     /// Returns the processes of a node, the main one first. `bootstrap` marks a cluster's first start.
-    pub fn node_processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
-        let (scope, default) = (self.node_scope(place)?.with("bootstrap", bootstrap), Program::default());
-        let programs = self.file_of(place.node).process.iter();
-        let programs = programs.chain(self.file_of(place.node).process.is_empty().then_some(&default));
+    pub(super) fn node_processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
+        let (scope, default) =
+            (self.variables.node_scope(place)?.with("bootstrap", bootstrap), Program::default());
+        let programs = self.layout.file_of(place.node).process.iter();
+        let programs = programs.chain(self.layout.file_of(place.node).process.is_empty().then_some(&default));
         let entry = |index| if index == 0 { Entry::Main } else { Entry::Beside };
         let process = |(index, program)| self.process(place, &scope, program, entry(index));
         programs.enumerate().map(process).collect()
     }
 
     /// Like [`Self::node_processes`], for processes that are about to start.
-    pub fn starting_processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
-        let mut processes = self.explain_missing_value(self.node_processes(place, bootstrap))?;
+    pub(super) fn starting_processes(
+        &self,
+        place: &Place,
+        bootstrap: bool,
+    ) -> anyhow::Result<Vec<NodeProcess>> {
+        let mut processes = self.captures.explain_missing_value(self.node_processes(place, bootstrap))?;
         if let Ok(collector) = self.reporting.collector() {
             for process in &mut processes {
-                if let Some(outlet) = collector.open(&place.node.to_string(), self.label(place.node), true)? {
+                if let Some(outlet) =
+                    collector.open(&place.node.to_string(), self.layout.label(place.node), true)?
+                {
                     process.report_to(&outlet, false);
                 }
             }
@@ -175,24 +138,24 @@ impl ExternalSystem {
     }
 
     /// Returns the stop signal of each of a node's processes. A container gets SIGTERM, and translates that itself.
-    pub fn stop_signals(&self, place: &Place) -> anyhow::Result<Vec<Signal>> {
-        let (file, scope) = (self.file_of(place.node), self.node_scope(place)?);
+    pub(super) fn stop_signals(&self, place: &Place) -> anyhow::Result<Vec<Signal>> {
+        let (file, scope) = (self.layout.file_of(place.node), self.variables.node_scope(place)?);
         let of =
             |program: &Program| signal(&scope.render(program.stop_signal.as_deref().unwrap_or_default())?);
         file.process.iter().filter(|_| file.image.is_none()).map(of).collect()
     }
 
     /// Returns a process that runs in the main container of a node.
-    pub fn exec_process(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
+    pub(super) fn exec_process(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
         let place = self.place_of(node)?;
-        let main = self.version_of(node).node_processes(&place, false)?.swap_remove(0);
+        let main = self.system.version_of(node).programs().node_processes(&place, false)?.swap_remove(0);
         let mut machine = main.machine.context("the node runs no image")?;
         machine.container.iter_mut().for_each(|container| container.entry = Entry::Exec);
         Ok(NodeProcess { command: command_of(words)?, machine: Some(machine), non_root: false })
     }
 
     /// Gives a command the machine, the directory and the environment of a node that runs no image.
-    pub fn beside_main(&self, place: &Place, mut command: Command) -> anyhow::Result<NodeProcess> {
+    pub(super) fn beside_main(&self, place: &Place, mut command: Command) -> anyhow::Result<NodeProcess> {
         let main = self.node_processes(place, false)?.swap_remove(0);
         command.envs(main.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
         if let Some(dir) = main.command.get_current_dir() {
@@ -203,26 +166,13 @@ impl ExternalSystem {
 
     /// Returns the health check of a node's image as a probe.
     pub(super) fn health_check(&self, node: NodeId) -> Option<Probe> {
-        let image = self.version_of(node).image_of(node)?;
+        let image = self.system.version_of(node).images().image_of(node)?;
         let words = match image.health_check.split_first()? {
             (kind, words) if kind == "CMD" => words.to_vec(),
             (kind, words) if kind == "CMD-SHELL" => [image.shell.clone(), vec![words.join(" ")]].concat(),
             _ => return None,
         };
         Some(Probe::of_health_check(Argv::literal(&words)?))
-    }
-
-    /// Returns why the clocks of a node cannot be changed, if they cannot: it starts its server with `exec`, which they
-    /// do not survive on this machine.
-    pub fn clock_obstacle(&self, node: NodeId) -> Option<String> {
-        let script = || {
-            let processes = self.node_processes(&sample_place(node), true).ok()?;
-            let (program, mut magic) = (Path::new(processes[0].command.get_program()), [0; 2]);
-            File::open(program).ok()?.read_exact(&mut magic).ok()?;
-            (magic == *b"#!").then(|| format!("the script {}", program.display()))
-        };
-        let wrapper = self.file_of(node).image.as_ref().map(|_| "an image".to_owned()).or_else(script)?;
-        (!follows_exec()).then(|| format!("this machine cannot follow {wrapper}"))
     }
 
     pub(super) fn process(
@@ -235,11 +185,11 @@ impl ExternalSystem {
         let (node, file) =
             (self.layout.nodes.get(&place.node).context("the system has no such node")?, scope.file);
         let disk = std::path::absolute(&place.dir)?;
-        let cluster = self.cluster_dir.get().map_or(&*disk, PathBuf::as_path);
-        let mut machine = self.has_machines().then(|| Machine {
+        let cluster = self.attachment.cluster_dir.get().map_or(&*disk, PathBuf::as_path);
+        let mut machine = self.definition.has_machines().then(|| Machine {
             hostname: node.names[0].clone(),
             disk: disk.clone(),
-            mounts: self.mounts(place.node, cluster),
+            mounts: self.volumes.mounts(place.node, cluster),
             container: None,
         });
         let (Some(own), Some(_)) = (&mut machine, &node.image) else {
@@ -250,7 +200,7 @@ impl ExternalSystem {
         };
 
         // Without the image, this only checks the templates.
-        let image = self.image_of(place.node);
+        let image = self.images.image_of(place.node);
         let config = image.map(|image| image.config.clone()).unwrap_or_default();
         let words = |argv: &Option<Argv>| argv.as_ref().map(|argv| scope.words(argv)).transpose();
         // As in Docker, an empty setting leaves that of the image in force.
@@ -271,9 +221,9 @@ impl ExternalSystem {
         // Entry points rely on it, even where nothing reads it.
         env.entry(OUTPUT_DIR_VARIABLE.to_owned()).or_insert("/dev/shm".to_owned());
         own.container = Some(Container {
-            may_finish: self.runs_commands() && file.ports.is_empty(),
+            may_finish: self.runs_commands && file.ports.is_empty(),
             dir: disk.with_file_name("machine"),
-            hosts: self.host_lines(&super::hosts_of(place)?),
+            hosts: names::host_lines(self.layout, &super::hosts_of(place)?),
             env,
             user: setting(&program.user, &config.user)?,
             working_dir: Path::new("/").join(setting(&program.working_dir, &config.working_dir)?),
@@ -288,6 +238,62 @@ impl ExternalSystem {
         });
         let command = if image.is_some() { command_of(&words)? } else { Command::new("") };
         Ok(NodeProcess { command, machine, non_root: false })
+    }
+
+    /// Returns the place of a node or a job in the attached cluster, as at its first start.
+    pub(super) fn place_of(&self, node: NodeId) -> anyhow::Result<Place> {
+        let (hosts, cluster) = (
+            self.attachment.hosts()?,
+            self.attachment.cluster_dir.get().context("the cluster has not started")?,
+        );
+        let address = |ip: IpAddr| SocketAddr::new(ip, 0).to_string();
+        Ok(Place {
+            node,
+            dir: self.layout.data_dir(node, cluster),
+            listen: address(self.layout.ip_of(node, hosts).context("the node is not in this cluster")?),
+            members: hosts.iter().map(|(node, ip)| (*node, address(*ip))).collect(),
+            joins: false,
+            dial: Default::default(),
+        })
+    }
+
+    /// Returns the absolute paths of a node's `log_files`, as the harness sees them.
+    pub(super) fn log_paths(&self, place: &Place) -> anyhow::Result<Vec<PathBuf>> {
+        let path = |template: &String| {
+            let (path, node) =
+                (self.variables.node_scope(place)?.render(template)?, &self.layout.nodes[&place.node]);
+            let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
+            ensure!(
+                !dir.contains('*') && Path::new(&path).file_name().is_some() && !path.ends_with('/'),
+                "{template:?} does not name files\nhint: only the last part of a path may contain `*`"
+            );
+            let mut tops = node.data_dir.as_deref().into_iter().chain(node.image.as_ref().map(|_| "/"));
+            let on_disk = tops.find_map(|top| Path::new(&path).strip_prefix(top).ok());
+            Ok(std::path::absolute(place.dir.join(on_disk.unwrap_or(Path::new(&path))))?)
+        };
+        self.layout.file_of(place.node).log_files.iter().map(path).collect()
+    }
+
+    /// Gives a process that is about to start the file of its node. That does not depend on the run's workload,
+    /// because the workers rely on the variable.
+    fn provide_effects_file(&self, node: NodeId, process: &mut NodeProcess) -> anyhow::Result<()> {
+        let Some(cluster) = self.attachment.cluster_dir.get().filter(|_| self.definition.takes_jobs()) else {
+            return Ok(());
+        };
+        let mut path = effects_file(cluster, node);
+        fs::create_dir_all(effects_dir(cluster))
+            .and_then(|()| File::options().create(true).append(true).open(&path))
+            .with_context(|| format!("create {}", path.display()))?;
+        if let Some(machine) = process.machine.as_mut().filter(|machine| machine.container.is_some()) {
+            machine.mounts.push(Mount {
+                source: Some(path),
+                target: CONTAINER_FILE.into(),
+                is_read_only: false,
+            });
+            path = CONTAINER_FILE.into();
+        }
+        process.set_variable(EFFECTS_VARIABLE, &path.to_string_lossy());
+        Ok(())
     }
 }
 

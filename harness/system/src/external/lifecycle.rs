@@ -18,35 +18,39 @@ use crate::{Bootstrap, Hosting, NodeSettings, Place, Provisioning, Readiness};
 
 impl Hosting for ExternalSystem {
     fn settings(&self, node: NodeId) -> NodeSettings {
-        let running = self.version_of(node).file_of(node);
+        let running = self.version_of(node).layout.file_of(node);
         NodeSettings {
-            ports: self.file_of(node).ports.values().map(|port| port.get()).collect(),
-            inherited_client_port: if self.runs_commands() { None } else { self.inherited_client_port(node) },
-            tolerated_exits: self.tolerated_exits(node),
+            ports: self.layout.file_of(node).ports.values().map(|port| port.get()).collect(),
+            inherited_client_port: if self.runs_commands() {
+                None
+            } else {
+                self.layout.inherited_client_port(node)
+            },
+            tolerated_exits: self.layout.tolerated_exits(node),
             lock_files: running.lock_files.clone(),
             stop_grace_period: running.stop_grace_period.map(|time| time.0),
         }
     }
 
     fn image(&self, node: NodeId) -> Option<&Image> {
-        self.version_of(node).image_of(node)
+        self.version_of(node).images().image_of(node)
     }
 
     fn stop_signals(&self, place: &Place) -> anyhow::Result<Vec<Signal>> {
-        self.version_of(place.node).stop_signals(place)
+        self.version_of(place.node).programs().stop_signals(place)
     }
 
     fn log_paths(&self, place: &Place) -> anyhow::Result<Vec<PathBuf>> {
-        self.version_of(place.node).log_paths(place)
+        self.version_of(place.node).programs().log_paths(place)
     }
 
     fn process_beside(&self, place: &Place, words: &[String]) -> anyhow::Result<Option<NodeProcess>> {
-        if self.image_of(place.node).is_some() {
-            return self.exec_process(place.node, words).map(Some);
+        if self.images().image_of(place.node).is_some() {
+            return self.programs().exec_process(place.node, words).map(Some);
         }
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
-        self.beside_main(place, command).map(Some)
+        self.programs().beside_main(place, command).map(Some)
     }
 }
 
@@ -58,7 +62,7 @@ impl Provisioning for ExternalSystem {
     }
 
     fn speed(&self) -> Speed {
-        self.speed()
+        self.shared.speed()
     }
 
     fn attach(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
@@ -66,61 +70,62 @@ impl Provisioning for ExternalSystem {
     }
 
     fn place_of(&self, node: NodeId) -> anyhow::Result<Place> {
-        self.version_of(node).place_of(node)
+        self.version_of(node).programs().place_of(node)
     }
 
     fn jobs(&self) -> Vec<NodeId> {
-        self.jobs()
+        self.layout.jobs()
     }
 
     fn write_files(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
-        self.version_of(place.node).write_files(place, dir)
+        self.version_of(place.node).node_files().write_files(place, dir)
     }
 
     fn renew_files(&self, place: &Place) -> anyhow::Result<()> {
-        self.renew_files(place)
+        self.reconfiguration().renew_files(place)
     }
 
     fn initializes_late(&self, node: NodeId) -> bool {
-        self.file_of(node).start_in_order || !self.prerequisites(node).is_empty()
+        self.layout.file_of(node).start_in_order || !self.layout.prerequisites(node).is_empty()
     }
 
     fn initialize(&self, place: &Place) -> anyhow::Result<()> {
-        self.version_of(place.node).initialize(place)
+        self.version_of(place.node).setup().initialize(place)
     }
 
     fn save_node_values(&self, place: &Place) -> anyhow::Result<()> {
-        self.save_node_values(place)
+        self.captures().save_node_values(place)
     }
 
     fn late_files(&self, place: &Place) -> anyhow::Result<Vec<(String, String)>> {
-        self.version_of(place.node).late_files(place)
+        self.version_of(place.node).node_files().late_files(place)
     }
 
     fn take_changed_files(&self, place: &Place) -> anyhow::Result<Vec<(String, String)>> {
-        self.changed_files(place)
+        let Some(upgrade) = &self.upgrade else { return Ok(Vec::new()) };
+        upgrade.take_changed_files(&self.node_files(), place)
     }
 }
 
 impl Bootstrap for ExternalSystem {
     fn prerequisites(&self, node: NodeId) -> Vec<(NodeId, Condition)> {
-        self.prerequisites(node)
+        self.layout.prerequisites(node)
     }
 
     fn has_setup(&self) -> bool {
-        self.has_setup()
+        self.definition().has_setup()
     }
 
     fn set_up(&self, place: &Place, is_local: bool, node_logs: &dyn Fn() -> String) -> anyhow::Result<()> {
-        self.set_up(place, is_local, node_logs)
+        self.setup().set_up(place, is_local, node_logs)
     }
 
     fn awaits_captures(&self) -> bool {
-        self.awaits_captures()
+        self.captures().awaits_captures()
     }
 
     fn has_after_start(&self, node: NodeId) -> bool {
-        !self.file_of(node).after_start.is_empty()
+        !self.layout.file_of(node).after_start.is_empty()
     }
 
     fn run_after_start(
@@ -128,24 +133,24 @@ impl Bootstrap for ExternalSystem {
         node: NodeId,
         on_failure: &dyn Fn(anyhow::Error) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        self.run_after_start(node, on_failure)
+        self.setup().run_after_start(node, on_failure)
     }
 }
 
 impl Readiness for ExternalSystem {
     fn is_listening(&self, node: NodeId, ip: IpAddr) -> bool {
-        self.is_listening(node, ip)
+        self.status().is_listening(node, ip)
     }
 
     fn has_ready_probe(&self, node: NodeId) -> bool {
-        self.ready_probe_of(node).is_some()
+        self.status().ready_probe_of(node).is_some()
     }
 
     fn check_ready(&self, node: NodeId, output: &dyn Fn() -> String) -> anyhow::Result<()> {
-        self.check_ready(node, output)
+        self.status().check_ready(node, output)
     }
 
     fn check_serves(&self) -> anyhow::Result<()> {
-        self.check_serves()
+        self.clients().check_serves()
     }
 }

@@ -1,28 +1,43 @@
 //! A system under test that a TOML file describes: a preset such as etcd, or the user's own.
 //!
-//! `file` is the schema, into which `compose` translates a compose file. `roles` gives each node its keys, `template`
-//! renders them, and `launch` and `volumes` turn them into processes and mounts. `probe` sends one request to a node,
-//! from which `status`, `admin` and `diagnostics` are built, `client` performs operations, and `commands` finds those of
-//! the user. Every node has its own IP address, so these systems need the kernel network backend.
+//! `file` is the schema, into which `compose` translates a compose file, and `roles` gives each node its keys.
+//! [`ExternalSystem`] loads the file and owns all state. The work is done by parts, which it hands out and which borrow what
+//! they need. A part uses those in its own row and above it:
+//!
+//! | Parts | Job |
+//! | --- | --- |
+//! | `Definition`, `Images`, `Captures` | The file's settings, its images, and the values that its steps capture |
+//! | `Variables`, `Volumes` | What a node's templates can use, and its mounts |
+//! | `NodeFiles`, `Programs`, `Clients` | A node's files, processes and clients |
+//! | `Prober`, `Commands` | One request to a node, and the user's commands |
+//! | `Status`, `Admin`, `Diagnostics`, `Setup` | The probes and steps that consist of such requests |
+//! | `DryRun`, `Declarations`, `Reconfiguration` | Checks and descriptions of the whole |
+//!
+//! Every node has its own IP address, so these systems need the kernel network backend.
 
 mod admin;
+mod attachment;
+mod captures;
 pub mod child;
 mod client;
-mod client_trial;
+mod clients;
 pub mod commands;
 mod compose;
+mod declarations;
+mod definition;
 mod diagnostics;
 mod dry_run;
 mod engine;
 mod expansion;
 mod file;
 mod http_request;
+mod images;
 mod inline_files;
 pub mod jobs;
 mod launch;
 mod lifecycle;
 mod names;
-mod node_values;
+mod node_files;
 pub mod output;
 mod probe;
 mod probe_spec;
@@ -35,63 +50,76 @@ mod setup;
 mod setup_report;
 mod socket;
 mod source;
-mod start;
 pub mod states;
 mod status;
 mod template;
 mod transition;
 mod upgrade;
+mod variables;
 mod version;
 mod volumes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail};
 use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
-use ordeal_history::Outcome;
-use ordeal_history::display::counted;
-use ordeal_lab as lab;
+use ordeal_lab::clocks::Speed;
 use ordeal_lab::image::Image;
+use ordeal_lab::machine::publish_names;
 use ordeal_lab::net::kernel::node_at;
-use ordeal_lab::{LabKind, NetChoice};
 use ordeal_output::secrets::{Foreign, mark, mask, mask_error, require};
-use serde::Serialize;
 
+use self::admin::Admin;
+use self::attachment::Attachment;
+use self::captures::{Captures, NodeValues};
+use self::client::process::Shared;
 pub use self::client::process::encode as encode_request;
-use self::client::process::{ProcessClient, Shared};
-use self::client::{Adapter, Calls, NodeClient, SharedSession};
+use self::clients::{Clients, ProbeClients};
+use self::commands::Commands;
+use self::declarations::Declarations;
+pub use self::declarations::SystemSummary;
+use self::definition::Definition;
+use self::diagnostics::Diagnostics;
+use self::dry_run::{DryRun, sample_place};
 pub use self::file::SetError;
-use self::file::{Builtin, SystemFile};
+use self::file::SystemFile;
+use self::images::Images;
 use self::jobs::JobSettings;
 pub use self::launch::NodeProcess;
-use self::node_values::NodeValues;
+use self::launch::Programs;
+use self::node_files::NodeFiles;
+pub use self::node_files::write_all;
+use self::output::Output;
+use self::probe::Prober;
+use self::reconfigure::Reconfiguration;
 pub use self::relocation::relocate;
 pub use self::roles::Condition;
 use self::roles::Layout;
+use self::setup::Setup;
 use self::source::{explain, load_file};
-pub use self::start::write_all;
 use self::states::RareState;
-use self::status::ProbeClients;
-use self::template::{Hosts, MissingProgram, Scope};
+use self::status::Status;
+use self::template::{Hosts, MissingProgram};
 pub use self::upgrade::UPGRADE_FILE_NAME;
 use self::upgrade::Upgrade;
-use super::{
-    Bootstrap, Capabilities, ClientSetup, ClusterAdmin, Diagnostic, Feature, Gauge, Hosting, NodeAccess,
-    NodeRole, NodeView, Place, Provisioning, Readiness, RoundRobin, Routing, System, SystemClient, Workloads,
-};
+use self::variables::Variables;
+use self::volumes::Volumes;
 pub use crate::WorkloadPrograms;
-use crate::faults::FaultKind;
+use crate::build::hash_files;
 use crate::op::Client;
 use crate::sdk::Reporting;
+use crate::{
+    Bootstrap, Capabilities, ClientSetup, ClusterAdmin, Diagnostic, Gauge, Hosting, NodeAccess, NodeView,
+    Place, Provisioning, Readiness, Routing, System, SystemClient, Workloads,
+};
 
 /// The embedded system files, by name.
 pub const PRESETS: [(&str, &str); 5] = [
@@ -121,10 +149,6 @@ pub const FILE_NAME: &str = "system.toml";
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Leaders often wait to hand over to peers that are stopping too.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// A client of one of these workloads has a `write` of a key.
-const KEY_VALUE_WORKLOADS: [&str; 5] = ["mixed", "register", "cas", "append", "list-append"];
 
 /// A system that a system file describes. One instance serves one cluster.
 #[derive(Debug)]
@@ -139,54 +163,15 @@ pub struct ExternalSystem {
     /// The suffixes of `data_files`, separated by spaces.
     data_suffixes: String,
     version: OnceLock<String>,
-    /// Known once the first node has been prepared.
-    hosts: OnceLock<Hosts>,
-    cluster_dir: OnceLock<PathBuf>,
+    attachment: Attachment,
     /// The values that the `[[setup]]` steps have captured so far.
     captured: Mutex<BTreeMap<String, String>>,
     node_values: NodeValues,
-    clients: Arc<Shared>,
+    /// The state that its client processes share.
+    shared: Arc<Shared>,
     probe_clients: ProbeClients,
     runs_commands: AtomicBool,
     reporting: Arc<Reporting>,
-}
-
-/// The declarations of a system file, as `ordeal system list --json` prints them.
-#[derive(Debug, Serialize)]
-pub struct SystemSummary {
-    pub name: String,
-    pub description: String,
-    /// The first is the default.
-    pub workloads: Vec<String>,
-    pub features: Vec<Feature>,
-    /// The fault kinds that it is meant to survive.
-    pub faults: Vec<String>,
-    /// Those that a run has only if it names them.
-    pub opt_in_faults: Vec<String>,
-    /// Arguments of `ordeal run` with which the run must find a violation. Empty if there is no canary.
-    pub canary: Vec<String>,
-    pub min_nodes: Option<u32>,
-    pub max_nodes: Option<u32>,
-    /// The largest cluster that a run may choose by itself. A server whose default is one node may not form clusters.
-    #[serde(skip)]
-    pub drawn_nodes_max: Option<u32>,
-    /// The values from which each run draws a parameter.
-    pub vary: BTreeMap<String, Vec<String>>,
-    /// Those that it draws from instead at a speed above 1.
-    pub vary_fast: BTreeMap<String, Vec<String>>,
-    pub actions: Vec<String>,
-    pub states: Vec<String>,
-    /// Whether its log shows that a node has installed a snapshot.
-    pub installs_snapshots: bool,
-    /// Whether its data is of no use without the values that its steps capture.
-    #[serde(skip)]
-    pub captures_values: bool,
-    /// Each parameter's value, or its choices with the current one first.
-    pub parameters: toml::Table,
-    /// One line for each role, with its nodes.
-    pub roles: Vec<String>,
-    /// Why the system cannot run on this machine.
-    pub missing: Option<String>,
 }
 
 /// The context of every error in a system file.
@@ -227,11 +212,10 @@ impl ExternalSystem {
             upgrade: None,
             here,
             version: OnceLock::new(),
-            hosts: OnceLock::new(),
-            cluster_dir: OnceLock::new(),
+            attachment: Attachment::default(),
             captured: Mutex::default(),
             node_values: NodeValues::default(),
-            clients: Arc::default(),
+            shared: Arc::default(),
             probe_clients: ProbeClients::default(),
             runs_commands: AtomicBool::new(false),
             reporting: Arc::default(),
@@ -246,114 +230,11 @@ impl ExternalSystem {
         if set.iter().chain([&self.file.stored]).any(|text| require(text).is_err()) {
             require(self.file.table_with(&[])?.to_string()).context(InvalidFile(name.to_owned()))?;
         }
-        let is_compose = self.is_compose();
+        let is_compose = self.definition().is_compose();
         self.layout =
             Layout::of(&self.file, &self.here).map_err(|error| explain(&error, name, is_compose))?;
-        let error = self.dry_run().into_iter().find(|error| !error.is::<MissingProgram>());
+        let error = self.dry_run().errors().into_iter().find(|error| !error.is::<MissingProgram>());
         error.map_or(Ok(()), |error| Err(mask_error(error).context(InvalidFile(name.to_owned()))))
-    }
-
-    pub fn summary(&self) -> SystemSummary {
-        let texts = |table: &BTreeMap<String, Vec<file::Scalar>>| {
-            table
-                .iter()
-                .map(|(name, it)| (name.clone(), it.iter().map(|it| it.0.clone()).collect()))
-                .collect()
-        };
-        let file = &self.file;
-        let opt_in = self.opt_in_faults().unwrap_or_default();
-        let (opt_in_faults, faults) = self
-            .faults()
-            .into_iter()
-            .partition(|name| FaultKind::find(name).is_some_and(|kind| opt_in.contains(&kind.family())));
-        let max_nodes = self.layout.size().or(file.max_nodes);
-        let is_single = self.defaults(None).is_ok_and(|defaults| defaults["nodes"] == "1");
-        SystemSummary {
-            name: file.name.clone(),
-            description: printable(&mask(&file.description)),
-            workloads: self.workloads(),
-            features: file.features.clone(),
-            faults,
-            opt_in_faults,
-            canary: file.canary.clone(),
-            min_nodes: self.layout.size().or(file.min_nodes),
-            max_nodes,
-            drawn_nodes_max: if is_single { Some(1) } else { max_nodes },
-            vary: texts(&file.vary),
-            vary_fast: texts(&file.vary_fast),
-            actions: file.actions.keys().cloned().collect(),
-            installs_snapshots: file.snapshot_installed.is_some(),
-            captures_values: file.setup.iter().any(|step| !step.captured_names().is_empty())
-                || !self.node_value_names().is_empty(),
-            states: file.states.keys().cloned().collect(),
-            parameters: file.parameters.iter().map(|(name, it)| (name.clone(), it.declaration())).collect(),
-            roles: self
-                .roles()
-                .iter()
-                .filter(|role| !role.name.is_empty())
-                .map(ToString::to_string)
-                .collect(),
-            missing: self.dry_run().first().map(|error| mask(&error.root_cause().to_string()).into_owned()),
-        }
-    }
-
-    /// Returns the text of the system file, into which a compose file has been translated.
-    pub fn stored_text(&self) -> &str {
-        &self.file.stored
-    }
-
-    /// Prints the likely mistakes in a compose file. The sandbox loads the file again, and stays silent.
-    pub fn print_warnings(&self) {
-        for warning in self.file.warnings.iter().filter(|_| !lab::is_inside()) {
-            // A closed pipe is not an error.
-            let _ = writeln!(std::io::stderr(), "warning: {warning}");
-        }
-    }
-
-    /// Returns the fault kinds that any role allows.
-    fn faults(&self) -> Vec<String> {
-        let tables = self.layout.tables.iter().filter(|table| !table.is_job);
-        let mut kinds = Vec::from_iter(tables.flat_map(|table| table.file.faults().names()));
-        let mut seen = BTreeSet::new();
-        kinds.retain(|kind| seen.insert(kind.clone()));
-        kinds
-    }
-
-    /// Returns the base kinds in `opt_in_faults`. A template that produces nothing is dropped.
-    fn opt_in_faults(&self) -> anyhow::Result<Vec<FaultKind>> {
-        let mut kinds = Vec::new();
-        for template in &self.file.opt_in_faults {
-            let name = self.scope().render(template)?;
-            if !name.is_empty() {
-                let kind = FaultKind::find(&name).filter(|kind| kind.is_base());
-                kinds.push(kind.with_context(|| {
-                    format!("{name:?} is not a base kind of fault\nhint: name one such as power or clocks")
-                })?);
-            }
-        }
-        Ok(kinds)
-    }
-
-    /// Returns the workloads that a built-in client has without emulation, or `None` for any other client.
-    pub fn native_workloads(&self) -> Option<&'static [&'static str]> {
-        self.file.client.builtin.and_then(Builtin::workloads)
-    }
-
-    /// Returns the workloads that the file asks to emulate with its client's key-value calls.
-    pub fn emulated_workloads(&self) -> &[String] {
-        self.file.client.emulate.as_deref().unwrap_or_default()
-    }
-
-    /// Returns the programs of the workload with this name, if the file defines it.
-    pub fn own_workload(&self, name: &str) -> anyhow::Result<Option<WorkloadPrograms>> {
-        let Some(spec) = self.file.workload.get(name) else { return Ok(None) };
-        let command = |argv| self.scope().command(argv, &spec.env);
-        Ok(Some(WorkloadPrograms {
-            generator: command(&spec.generator)?,
-            checker: spec.checker.as_ref().map(command).transpose()?,
-            model: spec.model.as_ref().and_then(|model| model.name()?.parse().ok()),
-            model_program: spec.model.as_ref().and_then(|model| model.command()).map(command).transpose()?,
-        }))
     }
 
     /// Checks that every program exists, and returns the first line of the version command that is no warning.
@@ -363,101 +244,254 @@ impl ExternalSystem {
         }
         self.load_images()?;
         self.previous().map(ExternalSystem::check_installed).transpose()?;
-        if let Some(error) = self.dry_run().first() {
+        if let Some(error) = self.dry_run().errors().first() {
             bail!("{}", mask(&error.root_cause().to_string()));
         }
         let Some(argv) = &self.file.version else {
-            return Ok(self.version.get_or_init(|| self.image_ids()));
+            return Ok(self.version.get_or_init(|| self.images().image_ids()));
         };
-        let output = child::run(self.scope().command(argv, &BTreeMap::new())?, START_TIMEOUT);
+        let output = child::run(self.definition().scope().command(argv, &BTreeMap::new())?, START_TIMEOUT);
         let output = output.with_context(|| {
             let hint = self.file.install.as_deref().unwrap_or("check `version` in the system file");
             format!("the version command of {}\nhint: {}", self.file.name, printable(hint))
         })?;
         let line = output.unmasked().trim().lines().find(|line| !line.to_lowercase().contains("warning"));
-        self.check_version(line.unwrap_or_default())?;
+        version::check_version(self.definition(), line.unwrap_or_default())?;
         Ok(self.version.get_or_init(|| printable(&mask(line.unwrap_or_default()))))
     }
 
-    /// Returns the file's defaults for flags of `ordeal run`, by flag name. They may depend on the number of `nodes`, if
-    /// that is not left to the file.
-    pub fn defaults(&self, nodes: Option<u32>) -> anyhow::Result<BTreeMap<String, String>> {
-        let usual = self.file.max_nodes.map_or(3, |max| max.min(3)).max(self.file.min_nodes.unwrap_or(1));
-        let own = match self.file.defaults.get("nodes") {
-            Some(template) => self.scope().render(&template.0)?,
-            None => self.layout.size().unwrap_or(usual).to_string(),
-        };
-        // The reader of the flags reports a number that is invalid.
-        let node_count = nodes.or(own.parse().ok()).unwrap_or(usual);
-        let scope = self.scope().with("node_count", i64::from(node_count));
-        let mut defaults = BTreeMap::from([("nodes".to_owned(), own)]);
-        defaults.extend(self.workloads().first().map(|name| ("workload".to_owned(), name.clone())));
-        for (flag, value) in &self.file.defaults {
-            defaults.insert(flag.replace('_', "-"), scope.render(&value.0)?);
-        }
-        Ok(defaults)
+    /// Returns the declarations as `ordeal system list` prints them.
+    pub fn summary(&self) -> SystemSummary {
+        self.declarations().summary()
     }
 
-    /// Checks that `net` selects the kernel backend. Nodes that advertise their addresses would bypass a
-    /// proxy.
-    pub fn check_network(&self, net: NetChoice) -> anyhow::Result<()> {
-        let choice = lab::choose(net)?;
-        let hint = match net {
-            NetChoice::Proxy => "leave out --net proxy",
-            NetChoice::Auto | NetChoice::Kernel => "`ordeal doctor` shows what to change on this machine",
-        };
-        ensure!(
-            choice.kind == LabKind::Kernel,
-            "{} needs network namespaces and cannot use the proxy backend: {}\n\
-             hint: {hint}",
-            self.file.name,
-            choice.why
-        );
-        Ok(())
+    /// Returns whether any node looks as if it reports the end of set-up.
+    pub fn mentions_setup(&self) -> bool {
+        setup_report::mentions_setup(self)
     }
 
-    /// Checks that the system can form a cluster of `nodes` nodes.
-    pub fn check_size(&self, nodes: u32) -> anyhow::Result<()> {
-        let (name, max) = (&self.file.name, self.file.max_nodes.unwrap_or(nodes));
-        if let Some(size) = self.layout.size().filter(|size| *size != nodes) {
-            let size = counted(size as usize, "node");
-            bail!("--nodes {nodes}: the roles of {name} have {size}\nhint: leave out --nodes");
-        }
-        ensure!(nodes <= max, "--nodes {nodes}: {name} supports at most {max}\nhint: leave out --nodes");
-        let min = self.file.min_nodes.unwrap_or(nodes);
-        ensure!(nodes >= min, "--nodes {nodes}: {name} needs at least {min}\nhint: leave out --nodes");
-        Ok(())
+    /// Returns the connection to the assertions of its nodes and commands.
+    pub fn assertions(&self) -> &Reporting {
+        &self.reporting
     }
 
-    pub fn start_timeout(&self) -> Duration {
-        self.file.start_timeout.map_or(START_TIMEOUT, |timeout| timeout.0)
+    /// Names the workload of the run, on which the roles depend.
+    pub fn select_workload(&self, name: &str) {
+        self.runs_commands.store(self.definition().is_commands(name), Ordering::Relaxed);
+        self.previous().iter().for_each(|previous| previous.select_workload(name));
     }
 
-    /// Returns the gauges that the file has a probe for, with the names of their tables.
-    pub fn gauges(&self) -> impl Iterator<Item = (Gauge, &'static str)> {
-        let all = [
-            (&self.file_of(NodeId(1)).applied, Gauge::Applied, "applied"),
-            (&self.file_of(NodeId(1)).snapshots, Gauge::Snapshots, "snapshots"),
-        ];
-        all.into_iter().filter_map(|(probe, gauge, table)| probe.as_ref().map(|_| (gauge, table)))
+    /// Returns whether commands are the workload.
+    pub fn runs_commands(&self) -> bool {
+        self.runs_commands.load(Ordering::Relaxed)
     }
 
-    /// Tries a write at each node in turn, and succeeds as soon as one is acknowledged.
-    pub fn check_serves(&self) -> anyhow::Result<()> {
-        if !self.capabilities().takes_probe_writes {
-            return Ok(());
-        }
-        let mut hosts = self.hosts()?.clone();
-        hosts.retain(|node, _| self.layout.table(*node).serves());
-        let mut client = self.round_robin(&hosts, NodeId(1), PROBE_TIMEOUT)?;
-        let mut reasons = Vec::new();
-        for _ in hosts {
-            match client.probe() {
-                Outcome::Ok(..) => return Ok(()),
-                Outcome::Failed(reason) | Outcome::Unknown(reason) => reasons.push(reason),
+    /// Returns whether a node gets any faults.
+    pub fn takes_faults(&self, node: NodeId) -> bool {
+        let mut roles = self
+            .declarations()
+            .roles()
+            .into_iter()
+            .filter(|role| role.name.is_empty() || role.nodes.contains(&node));
+        roles.any(|role| role.faults.is_none_or(|kinds| !kinds.is_empty()))
+    }
+
+    /// Fetches and unpacks the images of both versions. Only a process outside the sandbox can reach a registry.
+    pub fn load_images(&self) -> anyhow::Result<()> {
+        self.images().load()?;
+        self.previous().map_or(Ok(()), ExternalSystem::load_images)
+    }
+
+    /// Describes the build: the version, the ids of the images, and a hash of the files that the nodes' commands name.
+    pub fn build(&self) -> anyhow::Result<String> {
+        let mut parts = vec![self.check_installed()?.to_owned()];
+        parts.extend(self.file.version.is_some().then(|| self.images().image_ids()));
+        let mut files = Vec::new();
+        for (node, _) in self.layout.samples().filter(|(_, node)| node.image.is_none()) {
+            for NodeProcess { command, .. } in self.programs().node_processes(&sample_place(node), true)? {
+                files.extend(command.get_args().chain([command.get_program()]).map(PathBuf::from));
             }
         }
-        bail!("{}{}", reasons.join("; "), self.client_log_tail())
+        parts.extend(hash_files(files.into_iter().filter(|path| path.is_absolute())));
+        parts.retain(|part| !part.is_empty());
+        Ok(parts.join(", "))
+    }
+
+    pub fn speed(&self) -> Speed {
+        self.shared.speed()
+    }
+
+    /// Makes the nodes start as `from` says: another file, or assignments such as `a=1,b=2` on top of `set`.
+    pub fn upgrade_from(&mut self, name: &str, set: &[String], from: &Path) -> anyhow::Result<()> {
+        self.upgrade = Some(Upgrade::load(self, name, set, from)?);
+        Ok(())
+    }
+
+    pub fn definition(&self) -> Definition<'_> {
+        Definition { file: &self.file, layout: &self.layout, here: &self.here }
+    }
+
+    pub fn programs(&self) -> Programs<'_> {
+        Programs {
+            layout: &self.layout,
+            attachment: &self.attachment,
+            reporting: &self.reporting,
+            runs_commands: self.runs_commands(),
+            system: self,
+            definition: self.definition(),
+            images: self.images(),
+            captures: self.captures(),
+            variables: self.variables(),
+            volumes: self.volumes(),
+        }
+    }
+
+    pub fn clients(&self) -> Clients<'_> {
+        Clients {
+            file: &self.file,
+            layout: &self.layout,
+            attachment: &self.attachment,
+            shared: &self.shared,
+            probe_clients: &self.probe_clients,
+            runs_commands: self.runs_commands(),
+            definition: self.definition(),
+            variables: self.variables(),
+        }
+    }
+
+    pub fn commands(&self) -> Commands<'_> {
+        Commands {
+            file: &self.file,
+            layout: &self.layout,
+            here: &self.here,
+            attachment: &self.attachment,
+            definition: self.definition(),
+            variables: self.variables(),
+            volumes: self.volumes(),
+            programs: self.programs(),
+        }
+    }
+
+    pub fn reconfiguration(&self) -> Reconfiguration<'_> {
+        Reconfiguration { system: self }
+    }
+
+    fn images(&self) -> Images<'_> {
+        Images {
+            file: &self.file,
+            layout: &self.layout,
+            here: &self.here,
+            loaded: &self.images,
+            definition: self.definition(),
+        }
+    }
+
+    fn captures(&self) -> Captures<'_> {
+        Captures {
+            file: &self.file,
+            layout: &self.layout,
+            attachment: &self.attachment,
+            captured: &self.captured,
+            node_values: &self.node_values,
+        }
+    }
+
+    fn variables(&self) -> Variables<'_> {
+        Variables {
+            layout: &self.layout,
+            here: &self.here,
+            version: &self.version,
+            captures: self.captures(),
+        }
+    }
+
+    fn volumes(&self) -> Volumes<'_> {
+        Volumes { layout: &self.layout, images: self.images() }
+    }
+
+    fn node_files(&self) -> NodeFiles<'_> {
+        NodeFiles {
+            layout: &self.layout,
+            attachment: &self.attachment,
+            images: self.images(),
+            captures: self.captures(),
+            variables: self.variables(),
+            volumes: self.volumes(),
+        }
+    }
+
+    fn prober(&self) -> Prober<'_> {
+        Prober {
+            file: &self.file,
+            layout: &self.layout,
+            attachment: &self.attachment,
+            programs: self.programs(),
+            clients: self.clients(),
+        }
+    }
+
+    fn status(&self) -> Status<'_> {
+        Status {
+            file: &self.file,
+            layout: &self.layout,
+            attachment: &self.attachment,
+            variables: self.variables(),
+            programs: self.programs(),
+            prober: self.prober(),
+        }
+    }
+
+    fn administration(&self) -> Admin<'_> {
+        Admin {
+            file: &self.file,
+            layout: &self.layout,
+            attachment: &self.attachment,
+            variables: self.variables(),
+            prober: self.prober(),
+            status: self.status(),
+        }
+    }
+
+    fn diagnosis(&self) -> Diagnostics<'_> {
+        Diagnostics {
+            layout: &self.layout,
+            attachment: &self.attachment,
+            variables: self.variables(),
+            programs: self.programs(),
+            prober: self.prober(),
+        }
+    }
+
+    fn setup(&self) -> Setup<'_> {
+        Setup {
+            file: &self.file,
+            layout: &self.layout,
+            attachment: &self.attachment,
+            definition: self.definition(),
+            captures: self.captures(),
+            variables: self.variables(),
+            programs: self.programs(),
+            prober: self.prober(),
+        }
+    }
+
+    fn declarations(&self) -> Declarations<'_> {
+        Declarations {
+            file: &self.file,
+            layout: &self.layout,
+            runs_commands: self.runs_commands(),
+            has_upgrade: self.upgrade.is_some(),
+            definition: self.definition(),
+            volumes: self.volumes(),
+            programs: self.programs(),
+            clients: self.clients(),
+            commands: self.commands(),
+            dry_run: self.dry_run(),
+        }
+    }
+
+    fn dry_run(&self) -> DryRun<'_> {
+        DryRun { system: self }
     }
 
     fn save_as(&self, path: &Path) -> anyhow::Result<()> {
@@ -472,100 +506,52 @@ impl ExternalSystem {
         let mut table = self.file.table_with(&[])?;
         table.insert("here".to_owned(), self.here.display().to_string().into());
         table.insert("disk".to_owned(), toml::Value::try_from(self.file.disk)?);
-        table.extend((!self.digests().is_empty()).then(|| ("digests".to_owned(), self.digests().into())));
+        let digests = self.images().digests();
+        if !digests.is_empty() {
+            table.insert("digests".to_owned(), digests.into());
+        }
         Ok(table)
     }
 
-    /// Returns why the nodes could not start on copies of their disks, if they could not.
-    fn copy_obstacle(&self, roles: &[NodeRole]) -> Option<&'static str> {
-        let is_shared = |node| !self.layout.table(node).is_job && self.writes_shared_volume(node);
-        let obstacles = [
-            (self.upgrade.is_some(), "the nodes change their version"),
-            (self.layout.samples().any(|(node, _)| is_shared(node)), "nodes share a volume"),
-            (!roles.is_empty() && roles.iter().all(|role| !role.has_disk), "no node has a volume"),
-        ];
-        obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
-    }
-
-    fn snapshot_lag(&self) -> anyhow::Result<u64> {
-        let Some(template) = &self.file.snapshot_lag else { return Ok(0) };
-        let text = self.scope().render(&template.0)?;
-        text.parse().map_err(|_| anyhow!("expected a number of writes, not {}", excerpt(&text)))
-    }
-
-    fn durable_copies(&self) -> anyhow::Result<Option<super::Copies>> {
-        let Some(template) = &self.file.durable_copies else { return Ok(None) };
-        let text = self.scope().render(&template.0)?;
-        match (text.as_str(), text.parse()) {
-            ("majority", _) => Ok(Some(super::Copies::Majority)),
-            ("all", _) => Ok(Some(super::Copies::All)),
-            (_, Ok(count)) => Ok((count > 0).then_some(super::Copies::AtLeast(count))),
-            _ => Err(anyhow!(r#"expected "majority", "all" or a number of nodes, not {}"#, excerpt(&text))),
+    /// Binds the system to a cluster, given any node's place. External clients will log into `dir`.
+    fn bind_to_cluster(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
+        let (hosts, absolute) = (hosts_of(place)?, std::path::absolute(dir)?);
+        if self.definition().has_machines() {
+            publish_names(&names::host_lines(&self.layout, &hosts), &dir.join("hosts"))?;
         }
-    }
-
-    fn hosts(&self) -> anyhow::Result<&Hosts> {
-        self.hosts.get().context("the cluster has not started")
-    }
-
-    fn scope(&self) -> Scope<'_> {
-        Scope::new(&self.file, &self.here)
-    }
-
-    fn node_scope(&self, place: &Place) -> anyhow::Result<Scope<'_>> {
-        let scope = self.scope_before_setup(place.node, &hosts_of(place)?).with("joins", place.joins);
-        Ok(match self.layout.nodes.get(&place.node).map(|node| (&node.data_dir, &node.image)) {
-            Some((Some(dir), _)) => scope.with("dir", dir.as_str()),
-            // Nothing leads from the container to the whole disk.
-            Some((None, Some(_))) => scope,
-            _ => scope.with("dir", std::path::absolute(&place.dir)?.display().to_string()),
-        })
-    }
-
-    fn client_for(&self, setup: &ClientSetup, routing: Routing) -> anyhow::Result<Calls> {
-        let mut client = self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?;
-        // A final read does not need a warm client, and a probe of a node that is down would delay it.
-        let warms_up = routing != Routing::Replica && self.file.client.command.is_some();
-        if warms_up && self.capabilities().takes_probe_writes {
-            // Starts the process now. Otherwise a slow runtime would miss the first faults.
-            client.probe();
+        self.attachment.hosts.get_or_init(|| hosts);
+        self.captures().load_captured(dir)?;
+        self.captures().load_node_values(&Vec::from_iter(self.attachment.hosts()?.keys().copied()), dir)?;
+        inline_files::write_inline_files(&self.layout, self.attachment.cluster_dir.get_or_init(|| absolute))?;
+        let has_client_process = |system: &ExternalSystem| system.file.client.command.is_some();
+        if self.shared.log.get().is_none()
+            && self.previous().into_iter().chain([self]).any(has_client_process)
+        {
+            let log = Arc::new(Output::logged_to(&std::path::absolute(dir.join("client.log"))?)?);
+            // Two versions must not both rotate the file.
+            for system in self.previous().into_iter().chain([self]) {
+                system.shared.log.get_or_init(|| Arc::clone(&log));
+            }
         }
-        Ok(client)
+        self.previous().map_or(Ok(()), |previous| previous.bind_to_cluster(place, dir))
     }
 
-    fn round_robin(&self, targets: &Hosts, first: NodeId, timeout: Duration) -> anyhow::Result<Calls> {
-        ensure!(!self.runs_commands(), commands::NO_CLIENT);
-        ensure!(!targets.is_empty(), "a client needs at least one node");
-        let hosts = self.hosts.get().unwrap_or(targets);
-        let mut clients: Vec<(NodeId, Box<dyn Client>)> = Vec::new();
-        let session = SharedSession::default();
-        for &node in targets.keys() {
-            let client = self.node_client(node, hosts, timeout, &session)?;
-            clients.push((node, Box::new(Adapter { client, hosts: hosts.clone() })));
+    /// Makes client processes and commands run at the speed of the nodes.
+    fn set_speed(&self, speed: Speed) {
+        self.shared.speed.get_or_init(|| speed);
+        self.previous().iter().for_each(|previous| previous.set_speed(speed));
+    }
+
+    fn previous(&self) -> Option<&ExternalSystem> {
+        self.upgrade.as_ref().map(Upgrade::older)
+    }
+
+    /// Returns the version that a node runs from its next start.
+    fn version_of(&self, node: NodeId) -> &ExternalSystem {
+        match &self.upgrade {
+            Some(upgrade) if upgrade.is_outdated(&self.layout, node) => upgrade.older(),
+            _ => self,
         }
-        Ok(Calls { client: RoundRobin::new(clients, first), timeout })
-    }
-
-    fn node_client(
-        &self,
-        node: NodeId,
-        hosts: &Hosts,
-        timeout: Duration,
-        session: &SharedSession,
-    ) -> anyhow::Result<Box<dyn NodeClient>> {
-        let ip = *hosts.get(&node).context("the node is not in this cluster")?;
-        let Some(command) = self.client_command(node, hosts, timeout)? else {
-            let builtin = self.file.client.builtin.context("the system file has no [client]")?;
-            return builtin.client(&self.client_scope(node, hosts, timeout), ip, session);
-        };
-        let emulated = self.emulated_workloads().to_vec();
-        Ok(Box::new(ProcessClient::new(command, Arc::clone(&self.clients), emulated)))
-    }
-
-    fn client_scope(&self, node: NodeId, hosts: &Hosts, timeout: Duration) -> Scope<'_> {
-        // The client measures it on its own clock, which runs at the speed of the nodes.
-        let timeout_ms = self.speed().to_node(timeout).as_millis();
-        self.scope_at(node, hosts).with("timeout_ms", timeout_ms.to_string())
     }
 }
 
@@ -579,14 +565,16 @@ impl System for ExternalSystem {
 
     /// Returns the main process only. A cluster starts all of the file's processes.
     fn command(&self, place: &Place) -> Command {
-        let declared = self.file_of(place.node).process.first().and_then(|program| program.command.as_ref());
+        let declared =
+            self.layout.file_of(place.node).process.first().and_then(|program| program.command.as_ref());
         let unresolved = |_| Command::new(declared.map_or("", |argv| &argv.program));
-        self.node_processes(place, false)
+        self.programs()
+            .node_processes(place, false)
             .map_or_else(unresolved, |mut processes| processes.swap_remove(0).command)
     }
 
     fn processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
-        self.version_of(place.node).starting_processes(place, bootstrap)
+        self.version_of(place.node).programs().starting_processes(place, bootstrap)
     }
 
     /// Readiness is probed instead.
@@ -595,69 +583,22 @@ impl System for ExternalSystem {
     }
 
     fn client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
-        Ok(Box::new(self.client_for(&setup, Routing::Any)?))
+        Ok(Box::new(self.clients().client_for(&setup, Routing::Any)?))
     }
 
     fn connect(&self, mut setup: ClientSetup, routing: Routing) -> anyhow::Result<Box<dyn Client>> {
         setup.members.retain(|node, _| routing == Routing::Any || *node == setup.prefer);
-        Ok(Box::new(self.client_for(&setup, routing)?.client))
+        Ok(Box::new(self.clients().client_for(&setup, routing)?.client))
     }
 
     fn capabilities(&self) -> Capabilities {
-        let (file, roles) = (&self.file, self.roles());
-        let is_key_value = |name: &String| KEY_VALUE_WORKLOADS.contains(&name.as_str());
-        Capabilities {
-            features: file.features.clone(),
-            guarded_transactions: matches!(file.client.builtin, Some(Builtin::Etcd)),
-            takes_probe_writes: !self.runs_commands()
-                && (file.client.builtin.is_some()
-                    || !self.emulated_workloads().is_empty()
-                    || file.workloads.iter().any(is_key_value)),
-            takes_probe_reads: self.native_workloads().is_some_and(|all| all.contains(&"register"))
-                || !self.emulated_workloads().is_empty()
-                || file.workloads.iter().any(|name| is_key_value(name) && name != "list-append"),
-            recovers: true,
-            start_timeout: self.start_timeout(),
-            recovery_timeout: self.file.recovery_timeout.map(|timeout| timeout.0),
-            accepted_signals: file.accepted_signals.clone(),
-            repairs_damage: file.repairs_damage,
-            // Loading the file has checked it.
-            snapshot_lag: self.snapshot_lag().unwrap_or(0),
-            recovery_time: Duration::ZERO,
-            forks: true,
-            non_root: file.non_root,
-            disk_model: file.disk,
-            tolerates_power_loss: self.faults().iter().any(|fault| fault == "power"),
-            durable_copies: self.durable_copies().unwrap_or(None),
-            tolerates_torn_sectors: file.tolerates_torn_sectors,
-            tolerates_corrupt_packets: file.tolerates_corrupt_packets,
-            allows_clock_drift: file.tolerates_clock_drift,
-            polls_clock: false,
-            survives_descriptor_limit: false,
-            detects_corruption: false,
-            quarantines_copies: false,
-            stop_timeout: STOP_TIMEOUT,
-            reports_leader: self.layout.tables.iter().any(|table| table.file.leader.is_some()),
-            reports_applied: self.layout.tables.iter().any(|table| table.file.applied.is_some()),
-            fails_over: match self.layout.size() {
-                Some(_) => roles.iter().any(|role| role.fails_over && role.nodes.len() >= 3),
-                None => file.fails_over.unwrap_or(true) && (file.leader.is_some() || !self.runs_commands()),
-            },
-            admits_spares: false,
-            creates_groups: false,
-            runs_commands: self.runs_commands(),
-            actions: file.actions.keys().cloned().collect(),
-            host_names: self.layout.host_names(),
-            process_counts: self.layout.process_counts(),
-            copy_obstacle: self.copy_obstacle(&roles).map(str::to_owned),
-            roles,
-        }
+        self.declarations().capabilities()
     }
 
     /// A node that serves no clients has the first of its ports.
     fn client_address(&self, address: SocketAddr) -> SocketAddr {
         let node = if let IpAddr::V4(ip) = address.ip() { node_at(ip) } else { None };
-        let ports = &self.file_of(node.unwrap_or(NodeId(1))).ports;
+        let ports = &self.layout.file_of(node.unwrap_or(NodeId(1))).ports;
         SocketAddr::new(
             address.ip(),
             ports.get("client").or(ports.values().next()).map_or(0, |port| port.get()),
@@ -683,25 +624,29 @@ impl System for ExternalSystem {
     }
 
     fn outdated(&self) -> Vec<NodeId> {
-        self.outdated_nodes()
+        let Some(upgrade) = &self.upgrade else { return Vec::new() };
+        let nodes = self.attachment.hosts.get().into_iter().flat_map(|hosts| hosts.keys().copied());
+        nodes.filter(|&node| upgrade.is_outdated(&self.layout, node)).collect()
     }
 
     fn upgrade(&self, node: NodeId) {
-        self.replace(node);
+        if let Some(upgrade) = &self.upgrade {
+            upgrade.replace(node);
+        }
     }
 
     fn check_protocol(&self) -> anyhow::Result<()> {
-        self.check_client_starts();
-        self.clients.error.get().map_or(Ok(()), |error| bail!("{error}"))
+        self.clients().check_client_starts();
+        self.shared.error.get().map_or(Ok(()), |error| bail!("{error}"))
     }
 
     fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
-        let (&node, _) = self.hosts.get()?.iter().find(|(_, ip)| **ip == address.ip())?;
-        self.role(node, timeout)
+        let (&node, _) = self.attachment.hosts.get()?.iter().find(|(_, ip)| **ip == address.ip())?;
+        self.status().role(node, timeout)
     }
 
     fn gauge(&self, node: NodeId, gauge: Gauge, output: &dyn Fn() -> String) -> Option<u64> {
-        self.read_gauge(node, gauge, output)
+        self.status().read_gauge(node, gauge, output)
     }
 
     fn snapshot_marker(&self) -> Option<&str> {
@@ -713,11 +658,11 @@ impl System for ExternalSystem {
     }
 
     fn action(&self, name: &str, node: NodeId) -> anyhow::Result<String> {
-        self.run_action(name, node)
+        self.administration().run_action(name, node)
     }
 
     fn diagnostics(&self, access: &NodeAccess) -> Vec<Diagnostic> {
-        self.run_diagnostics(access)
+        self.diagnosis().run_diagnostics(access)
     }
 
     fn assumes_bounded_drift(&self) -> bool {
@@ -729,7 +674,7 @@ impl System for ExternalSystem {
     }
 
     fn label(&self, node: NodeId) -> String {
-        self.label(node)
+        self.layout.label(node)
     }
 
     fn hosting(&self) -> &dyn Hosting {
@@ -758,15 +703,15 @@ impl System for ExternalSystem {
 
     fn rare_states(&self) -> Vec<RareState> {
         // Loading the file has checked them.
-        self.states().unwrap_or_default()
+        states::states(self.definition()).unwrap_or_default()
     }
 
     fn job_settings(&self) -> anyhow::Result<JobSettings> {
-        self.job_settings()
+        jobs::job_settings(self.definition())
     }
 
     fn client_log_tail(&self) -> String {
-        self.clients.log_tail()
+        self.shared.log_tail()
     }
 
     fn save_private(&self, dir: &Path) -> anyhow::Result<bool> {
@@ -783,23 +728,23 @@ impl System for ExternalSystem {
 
 impl Workloads for ExternalSystem {
     fn names(&self) -> Vec<String> {
-        self.workloads()
+        self.definition().workloads()
     }
 
     fn is_commands(&self, workload: &str) -> bool {
-        self.is_commands(workload)
+        self.definition().is_commands(workload)
     }
 
     fn native_workloads(&self) -> Option<&'static [&'static str]> {
-        self.native_workloads()
+        self.definition().native_workloads()
     }
 
     fn emulated_workloads(&self) -> &[String] {
-        self.emulated_workloads()
+        self.definition().emulated_workloads()
     }
 
     fn own_workload(&self, name: &str) -> anyhow::Result<Option<WorkloadPrograms>> {
-        self.own_workload(name)
+        self.definition().own_workload(name)
     }
 }
 

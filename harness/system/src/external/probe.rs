@@ -9,17 +9,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use ordeal_base::node_id::NodeId;
-use ordeal_output::secrets::{self, Foreign};
+use ordeal_output::secrets;
+use ordeal_output::secrets::Foreign;
 use regex_lite::Regex;
 use serde_json::Value as Json;
 
+use super::attachment::Attachment;
+use super::child;
 use super::client::Http;
-use super::file::Builtin;
+use super::clients::Clients;
+use super::file::{Builtin, SystemFile};
 use super::http_request::HttpRequest;
+use super::launch::Programs;
 use super::probe_spec::{Expected, Probe};
+use super::roles::Layout;
 use super::socket::Socket;
 use super::template::Scope;
-use super::{ExternalSystem, child};
 
 /// How long a TCP probe waits for more bytes once the reply has begun.
 const QUIET_TIME: Duration = Duration::from_millis(20);
@@ -70,7 +75,17 @@ impl Probe {
     }
 }
 
-impl ExternalSystem {
+/// Sends probes.
+#[derive(Clone, Copy)]
+pub(super) struct Prober<'a> {
+    pub(super) file: &'a SystemFile,
+    pub(super) layout: &'a Layout,
+    pub(super) attachment: &'a Attachment,
+    pub(super) programs: Programs<'a>,
+    pub(super) clients: Clients<'a>,
+}
+
+impl Prober<'_> {
     /// Sends a probe to `node`, within its own time limit or else `timeout`. An error means that there was no
     /// reply.
     pub(super) fn run_probe(
@@ -108,14 +123,17 @@ impl ExternalSystem {
         let body = probe.body.as_ref().map(|body| scope.render(body)).transpose()?;
         let on_host = probe.command.as_ref().map(|argv| wrap(scope.command(argv, &BTreeMap::new())?));
         let command = on_host.or_else(|| {
-            probe.exec.as_ref().map(|argv| Ok(self.exec_process(node, &scope.words(argv)?)?.wrapped()))
+            probe
+                .exec
+                .as_ref()
+                .map(|argv| Ok(self.programs.exec_process(node, &scope.words(argv)?)?.wrapped()))
         });
         if let Some(command) = command {
             let (status, text) = child::output(command?, timeout)?;
             return Ok(Reply { text, failure: (!status.success()).then(|| status.to_string()), expect });
         }
         if let Some(function) = &probe.client {
-            let value = self.query_client(node, function, body, timeout)?;
+            let value = self.clients.query_client(node, function, body, timeout)?;
             let failure = (value == Json::Bool(false)).then(|| "the client answered".to_owned());
             return Ok(Reply {
                 text: Foreign::new(value.as_str().map_or_else(|| value.to_string(), str::to_owned)),
@@ -123,7 +141,8 @@ impl ExternalSystem {
                 expect,
             });
         }
-        let ip = self.ip_of(node, self.hosts()?).context("the node is not in this cluster")?;
+        let ip =
+            self.layout.ip_of(node, self.attachment.hosts()?).context("the node is not in this cluster")?;
         let address = SocketAddr::new(ip, scope.file.ports[probe.port()].get());
         let socket = Socket::connect(address, Instant::now() + timeout);
         let mut socket = socket.with_context(|| format!("connect to {address}"))?;

@@ -28,7 +28,13 @@ struct Write {
     content: Vec<u8>,
 }
 
-impl ExternalSystem {
+/// Compares a system with the one that last ran in a directory.
+#[derive(Clone, Copy)]
+pub struct Reconfiguration<'a> {
+    pub(super) system: &'a ExternalSystem,
+}
+
+impl Reconfiguration<'_> {
     /// Takes over the stopped cluster in `dir`, which last started as `stored`, and returns warnings. `set` are the user's
     /// assignments. Unless the cluster `is_set_up`, its first start has failed, and they may be the cure.
     pub fn take_over(
@@ -39,16 +45,17 @@ impl ExternalSystem {
         nodes: &[NodeId],
         is_set_up: bool,
     ) -> anyhow::Result<Vec<String>> {
-        let has_same_role = |&node: &NodeId| self.layout.table(node).role == stored.layout.table(node).role;
+        let has_same_role =
+            |&node: &NodeId| self.system.layout.table(node).role == stored.layout.table(node).role;
         ensure!(
-            self.layout.size() == stored.layout.size() && nodes.iter().all(has_same_role),
+            self.system.layout.size() == stored.layout.size() && nodes.iter().all(has_same_role),
             "the cluster in {} has other nodes or roles\nhint: leave out --system, or name another --dir",
             dir.display()
         );
         // 1. A parameter that is not assigned returns to its default, which the user may not expect.
         let mut warnings = Vec::new();
         let mut changed = Vec::new();
-        for (name, new) in &self.file.parameters {
+        for (name, new) in &self.system.file.parameters {
             let Some(old) = stored.file.parameters.get(name).filter(|old| old.value != new.value) else {
                 continue;
             };
@@ -63,7 +70,7 @@ impl ExternalSystem {
             }
         }
         // 2. An assignment must not be lost in a step that never runs again.
-        if self.one_time_words(nodes)? != stored.one_time_words(nodes)? {
+        if self.one_time_words(nodes)? != stored.reconfiguration().one_time_words(nodes)? {
             ensure!(
                 changed.is_empty() || !is_set_up,
                 "--set {}: this changes [[init]] steps, [[setup]] steps or jobs, which have already run\n\
@@ -74,8 +81,8 @@ impl ExternalSystem {
                 .push("steps or jobs have changed, but those that are complete do not run again".to_owned());
         }
         // 3. Nothing is written until all files are known to take their changes. Some use what init steps have captured.
-        self.load_node_values(nodes, dir)?;
-        stored.load_node_values(nodes, dir)?;
+        self.system.captures().load_node_values(nodes, dir)?;
+        stored.captures().load_node_values(nodes, dir)?;
         let mut writes = Vec::new();
         for &node in nodes {
             writes.extend(self.plan_files(stored, &local_place(node, nodes, dir)?)?);
@@ -86,14 +93,50 @@ impl ExternalSystem {
         Ok(warnings)
     }
 
-    /// Returns whether this was loaded from a compose file. Its stored form has the variables filled in for good.
-    pub fn is_compose(&self) -> bool {
-        self.file.text != self.file.stored
+    /// Writes the files that [`take_over`](Self::take_over) has found outdated. The disk must not be mounted.
+    pub(super) fn renew_files(&self, place: &Place) -> anyhow::Result<()> {
+        let path = place.dir.with_file_name(OUTDATED);
+        let names = read_names(&path)?;
+        if !names.is_empty() {
+            let mut files = self.system.node_files().render_files(place)?;
+            files.retain(|(name, _)| names.contains(name));
+            write_all(&place.dir, &files)?;
+            fs::remove_file(path)?;
+        }
+        Ok(())
     }
 
-    /// Returns the present values of the parameters, as assignments for `--set`.
-    pub fn assignments(&self) -> Vec<String> {
-        self.file.parameters.iter().map(|(name, parameter)| format!("{name}={}", parameter.value)).collect()
+    /// Renders the arguments and variables of all that runs only in a new cluster. Programs are left out, so that a
+    /// cluster can go on with another build.
+    pub(super) fn one_time_words(&self, nodes: &[NodeId]) -> anyhow::Result<Vec<String>> {
+        let mut words = Vec::new();
+        for &node in nodes.iter().chain(&self.system.layout.jobs()) {
+            let place = sample_place(node);
+            let scope = self
+                .system
+                .captures()
+                .with_captured(self.system.variables().node_scope(&place)?)
+                .with("bootstrap", true)
+                .with("local", true);
+            let mut steps = Vec::from_iter(&self.system.layout.file_of(node).init);
+            if node == NodeId(1) {
+                steps.extend(&self.system.file.setup);
+            }
+            if self.system.layout.table(node).is_job {
+                steps.extend(&self.system.layout.file_of(node).process);
+                words
+                    .extend(self.system.node_files().render_files(&place)?.into_iter().map(|(_, text)| text));
+            }
+            for step in steps {
+                for argv in step.entrypoint.iter().chain(&step.command) {
+                    words.extend(scope.words(argv)?.into_iter().skip(1));
+                }
+                for value in step.env.values() {
+                    words.push(scope.render(&value.0)?);
+                }
+            }
+        }
+        Ok(words)
     }
 
     /// Returns the edited files of a node with their changes, and the list of the others that are outdated.
@@ -107,9 +150,9 @@ impl ExternalSystem {
         let list = place.dir.with_file_name(OUTDATED);
         // An earlier start may have failed before it wrote these.
         let mut outdated = read_names(&list)?;
-        let old_files = BTreeMap::from_iter(stored.render_files(place).unwrap_or_default());
+        let old_files = BTreeMap::from_iter(stored.node_files().render_files(place).unwrap_or_default());
         let mut writes = Vec::new();
-        for (name, new) in self.render_files(place)? {
+        for (name, new) in self.system.node_files().render_files(place)? {
             let old = old_files.get(&name);
             if old == Some(&new) || outdated.contains(&name) {
                 continue;
@@ -139,47 +182,6 @@ impl ExternalSystem {
             writes.push(Write { path: list, content: serde_json::to_vec(&outdated)? });
         }
         Ok(writes)
-    }
-
-    /// Writes the files that [`take_over`](Self::take_over) has found outdated. The disk must not be mounted.
-    pub fn renew_files(&self, place: &Place) -> anyhow::Result<()> {
-        let path = place.dir.with_file_name(OUTDATED);
-        let names = read_names(&path)?;
-        if !names.is_empty() {
-            let mut files = self.render_files(place)?;
-            files.retain(|(name, _)| names.contains(name));
-            write_all(&place.dir, &files)?;
-            fs::remove_file(path)?;
-        }
-        Ok(())
-    }
-
-    /// Renders the arguments and variables of all that runs only in a new cluster. Programs are left out, so that a
-    /// cluster can go on with another build.
-    fn one_time_words(&self, nodes: &[NodeId]) -> anyhow::Result<Vec<String>> {
-        let mut words = Vec::new();
-        for &node in nodes.iter().chain(&self.jobs()) {
-            let place = sample_place(node);
-            let scope =
-                self.with_captured(self.node_scope(&place)?).with("bootstrap", true).with("local", true);
-            let mut steps = Vec::from_iter(&self.file_of(node).init);
-            if node == NodeId(1) {
-                steps.extend(&self.file.setup);
-            }
-            if self.layout.table(node).is_job {
-                steps.extend(&self.file_of(node).process);
-                words.extend(self.render_files(&place)?.into_iter().map(|(_, text)| text));
-            }
-            for step in steps {
-                for argv in step.entrypoint.iter().chain(&step.command) {
-                    words.extend(scope.words(argv)?.into_iter().skip(1));
-                }
-                for value in step.env.values() {
-                    words.push(scope.render(&value.0)?);
-                }
-            }
-        }
-        Ok(words)
     }
 }
 

@@ -7,24 +7,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::num::NonZeroU16;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use ordeal_base::node_id::NodeId;
 use ordeal_lab::net::kernel::{HARNESS, NODE_MAX};
 use serde::Deserialize;
-use upon::Value;
 
-use super::ExternalSystem;
-use super::file::{Program, Scalar, SystemFile, Timeout};
+use super::file::{Nodes, Program, Scalar, SystemFile, Timeout};
 use super::inline_files::InlineFile;
 use super::names::{is_alias, is_hostname};
 use super::probe_spec::{Probe, Steps};
 use super::publish::Published;
 use super::template::{Hosts, Scope};
 use super::volumes::Volume;
-use crate::NodeRole;
-use crate::faults::allowed::{AllowedFaults, Equipment};
+use crate::ToleratedExits;
 
 const NODES_MAX: usize = 15;
 const JOBS_MAX: usize = 32;
@@ -97,8 +94,8 @@ pub(super) struct Table {
     pub(super) file: SystemFile,
     pub(super) is_job: bool,
     /// Whether `faults` was written for this role, rather than for several.
-    has_own_faults: bool,
-    pub(super) has_own_ports: bool,
+    pub(super) has_own_faults: bool,
+    has_own_ports: bool,
     after: BTreeMap<String, Condition>,
 }
 
@@ -106,7 +103,7 @@ pub(super) struct Table {
 pub(super) struct Node {
     table: usize,
     /// Its number within its role, from 1.
-    index: u32,
+    pub(super) index: u32,
     /// The host name comes first.
     pub(super) names: Vec<String>,
     pub(super) image: Option<String>,
@@ -174,6 +171,95 @@ impl Layout {
     pub(super) fn samples(&self) -> impl Iterator<Item = (NodeId, &Node)> {
         let count = self.size().map_or(self.tables[0].file.max_nodes.unwrap_or(2).clamp(1, 2), |_| NODE_MAX);
         self.nodes.iter().take(count as usize).map(|(id, node)| (*id, node))
+    }
+
+    /// Returns the init steps of a node. One that `joins` a running cluster is never the first.
+    pub(super) fn init_steps(&self, node: NodeId, joins: bool) -> impl Iterator<Item = &Program> {
+        let table = self.table(node);
+        let is_first = self.members(&table.role).next() == Some(node) && !joins;
+        let part = if is_first { Nodes::First } else { Nodes::Others };
+        table.file.init.iter().filter(move |step| step.on.is_none_or(|nodes| nodes == part))
+    }
+
+    /// Returns the names of the values that any node captures.
+    pub(super) fn node_value_names(&self) -> BTreeSet<&str> {
+        let steps = self.tables.iter().flat_map(|table| &table.file.init);
+        steps.flat_map(Program::captured_names).collect()
+    }
+
+    /// Returns the data directory of a node or a job. `cluster` is the directory of the nodes.
+    pub(super) fn data_dir(&self, node: NodeId, cluster: &Path) -> PathBuf {
+        match self.table(node).is_job {
+            true => {
+                cluster.join("jobs").join(format!("{}-{}", self.nodes[&node].names[0], node.0)).join("data")
+            }
+            false => cluster.join(node.to_string()).join("data"),
+        }
+    }
+
+    /// Returns the numbers of the jobs, which run while a new cluster starts.
+    pub(super) fn jobs(&self) -> Vec<NodeId> {
+        self.nodes.keys().copied().filter(|&node| self.table(node).is_job).collect()
+    }
+
+    /// Returns the name of a node or a job in messages.
+    pub(super) fn label(&self, node: NodeId) -> String {
+        match (self.size(), self.nodes.get(&node)) {
+            (Some(size), Some(own)) if node.0 > size => format!("the job {}", own.names[0]),
+            (Some(_), Some(own)) => format!("{node} ({})", own.names[0]),
+            _ => node.to_string(),
+        }
+    }
+
+    /// Returns what the first start of a node or a job waits for.
+    pub(super) fn prerequisites(&self, node: NodeId) -> Vec<(NodeId, Condition)> {
+        let (table, own) = (self.table(node), self.nodes.get(&node));
+        let before = self.members(&table.role).take_while(|other| *other < node).last();
+        let before = before.filter(|_| table.file.start_in_order).map(|other| (other, Condition::Ready));
+        own.into_iter().flat_map(|own| own.after.iter().copied()).chain(before).collect()
+    }
+
+    pub(super) fn tolerated_exits(&self, node: NodeId) -> ToleratedExits {
+        let file = self.file_of(node);
+        if file.may_exit {
+            ToleratedExits::Always
+        } else if file.retries_start {
+            ToleratedExits::AtStart
+        } else {
+            ToleratedExits::Never
+        }
+    }
+
+    /// Returns the port at which a node gets requests, if only the top level of a file with several roles declares it.
+    pub(super) fn inherited_client_port(&self, node: NodeId) -> Option<u16> {
+        let table = self.table(node);
+        let is_inherited = !table.has_own_ports && self.roles().len() > 1;
+        if is_inherited { Some(table.file.ports.get("client")?.get()) } else { None }
+    }
+
+    pub(super) fn file_of(&self, node: NodeId) -> &SystemFile {
+        &self.table(node).file
+    }
+
+    /// Returns the number under which the node's role reports its leader.
+    pub(super) fn group_of(&self, node: NodeId) -> u32 {
+        let role = &self.table(node).role;
+        self.roles().iter().zip(1..).find(|(name, _)| *name == role).map_or(1, |(_, group)| group)
+    }
+
+    /// Returns the hosts that have the role of `node`.
+    pub(super) fn peers(&self, node: NodeId, hosts: &Hosts) -> Hosts {
+        self.hosts_in(&self.table(node).role, hosts)
+    }
+
+    /// Returns the address of a node. A job runs at that of the harness.
+    pub(super) fn ip_of(&self, node: NodeId, hosts: &Hosts) -> Option<IpAddr> {
+        if self.table(node).is_job { Some(HARNESS.into()) } else { hosts.get(&node).copied() }
+    }
+
+    pub(super) fn hosts_in(&self, role: &str, hosts: &Hosts) -> Hosts {
+        let has_role = |node: &NodeId| self.nodes.contains_key(node) && self.table(*node).role == role;
+        hosts.iter().filter(|(node, _)| has_role(node)).map(|(node, ip)| (*node, *ip)).collect()
     }
 
     /// `replica` is the node's number among those of its table.
@@ -293,137 +379,6 @@ impl Table {
     /// Names its role, if it has one, as the context of an error.
     pub(super) fn in_context(&self, error: anyhow::Error) -> anyhow::Error {
         if self.role.is_empty() { error } else { error.context(format!("role {}", self.role)) }
-    }
-}
-
-impl ExternalSystem {
-    pub(super) fn file_of(&self, node: NodeId) -> &SystemFile {
-        &self.layout.table(node).file
-    }
-
-    /// Returns the number under which the node's role reports its leader.
-    pub(super) fn group_of(&self, node: NodeId) -> u32 {
-        let role = &self.layout.table(node).role;
-        self.layout.roles().iter().zip(1..).find(|(name, _)| *name == role).map_or(1, |(_, group)| group)
-    }
-
-    /// Returns the hosts that have the role of `node`.
-    pub(super) fn peers(&self, node: NodeId, hosts: &Hosts) -> Hosts {
-        self.hosts_in(&self.layout.table(node).role, hosts)
-    }
-
-    /// Returns the address of a node. A job runs at that of the harness.
-    pub(super) fn ip_of(&self, node: NodeId, hosts: &Hosts) -> Option<IpAddr> {
-        if self.layout.table(node).is_job { Some(HARNESS.into()) } else { hosts.get(&node).copied() }
-    }
-
-    /// Returns the variables of a node or a job.
-    pub(super) fn scope_at(&self, node: NodeId, hosts: &Hosts) -> Scope<'_> {
-        self.with_captured(self.scope_before_setup(node, hosts))
-    }
-
-    /// Returns the variables of a node without the values that set-up captures.
-    pub(super) fn scope_before_setup(&self, node: NodeId, hosts: &Hosts) -> Scope<'_> {
-        let list = |members: Hosts| {
-            Value::List(
-                members
-                    .into_iter()
-                    .map(|(other, ip)| Value::Map(self.describe(other, ip, node, hosts)))
-                    .collect(),
-            )
-        };
-        let peers = self.peers(node, hosts);
-        let version = self.version.get().map_or("", String::as_str);
-        let mut scope = Scope::new(self.file_of(node), &self.here).with("server_version", version);
-        scope = scope
-            .with("node_count", i64::try_from(peers.len()).unwrap_or(i64::MAX))
-            .with("nodes", list(peers));
-        if self.layout.size().is_some() {
-            let names = self.layout.roles().into_iter();
-            let roles = names.map(|role| (role.to_owned(), list(self.hosts_in(role, hosts))));
-            scope = scope.with("roles", Value::Map(roles.collect()));
-        }
-        let own =
-            self.ip_of(node, hosts).map(|ip| self.describe(node, ip, node, hosts)).into_iter().flatten();
-        own.filter(|(name, _)| name != "self").fold(scope, |scope, (name, value)| scope.with(&name, value))
-    }
-
-    /// Returns the variables of `contact`, and `target`: the node that its admin request is about.
-    pub(super) fn scope_about(&self, target: NodeId, hosts: &Hosts, contact: NodeId) -> Scope<'_> {
-        self.scope_at(contact, hosts)
-            .with("target", Value::Map(self.describe(target, hosts[&target], contact, hosts)))
-    }
-
-    /// Returns the roles, or nothing for a file that has no roles, no image and no commands.
-    pub(super) fn roles(&self) -> Vec<NodeRole> {
-        let has_commands = self.runs_commands();
-        let role = |name: &str| {
-            let nodes = Vec::from_iter(self.layout.members(name).filter(|_| !name.is_empty()));
-            let samples = Vec::from_iter(
-                self.layout.samples().map(|it| it.0).filter(|it| self.layout.table(*it).role == name),
-            );
-            let (table, mut faults) = (self.layout.table(samples[0]), self.file_of(samples[0]).faults());
-            if has_commands && !table.has_own_faults && samples.iter().any(|&node| self.has_commands_in(node))
-            {
-                faults = AllowedFaults::default();
-            }
-            // Ordeal does not know to which node a command talks.
-            let serves_clients = table.serves() && !has_commands;
-            let has_disk = samples.iter().any(|&node| self.has_disk(node));
-            let has_clocks = samples.iter().all(|&node| self.clock_obstacle(node).is_none());
-            let equipment = Equipment { has_disk, has_clocks, has_admin_api: samples[0] == NodeId(1) };
-            let reports_leader = table.file.leader.is_some();
-            NodeRole {
-                name: name.to_owned(),
-                hostnames: nodes.iter().map(|node| self.layout.nodes[node].names[0].clone()).collect(),
-                nodes,
-
-                serves_clients,
-                serves_commands: has_commands && self.has_host_commands(),
-                // Nothing would show the failover of any other role.
-                fails_over: table.file.fails_over.unwrap_or(true) && (serves_clients || reports_leader),
-                reports_leader,
-                processes: samples
-                    .iter()
-                    .map(|&node| self.file_of(node).process.len().max(1))
-                    .min()
-                    .unwrap_or(1),
-                has_disk,
-                ..faults.to_role(&equipment)
-            }
-        };
-        let is_plain = self.layout.size().is_none()
-            && self.file.image.is_none()
-            && !has_commands
-            && self.file.faults().has_only_whole_families();
-        self.layout.roles().into_iter().filter(|_| !is_plain).map(role).collect()
-    }
-
-    fn hosts_in(&self, role: &str, hosts: &Hosts) -> Hosts {
-        let has_role =
-            |node: &NodeId| self.layout.nodes.contains_key(node) && self.layout.table(*node).role == role;
-        hosts.iter().filter(|(node, _)| has_role(node)).map(|(node, ip)| (*node, *ip)).collect()
-    }
-
-    /// Returns the fields of a node, as the templates of `viewer` see them.
-    fn describe(&self, id: NodeId, ip: IpAddr, viewer: NodeId, hosts: &Hosts) -> BTreeMap<String, Value> {
-        let (node, table) = (self.layout.nodes.get(&id), self.layout.table(id));
-        let index = node.map_or(id.0, |node| node.index);
-        let ports =
-            table.file.ports.iter().map(|(name, port)| (name.clone(), Value::Integer(port.get().into())));
-        let fields = [
-            ("name", id.to_string().into()),
-            ("id", Value::Integer(id.0.into())),
-            ("index", Value::Integer(index.into())),
-            ("ip", ip.to_string().into()),
-            ("hostname", node.map_or(id.to_string(), |node| node.names[0].clone()).into()),
-            ("role", table.role.as_str().into()),
-            ("ports", Value::Map(ports.collect())),
-            ("first", Value::Bool(index == 1)),
-            ("self", Value::Bool(id == viewer)),
-        ];
-        let captured = self.values_of(id, hosts).into_iter().map(|(name, value)| (name, value.into()));
-        fields.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(captured).collect()
     }
 }
 

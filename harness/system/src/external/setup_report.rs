@@ -38,15 +38,13 @@ struct Search<'a> {
     bytes_left: u64,
 }
 
-impl ExternalSystem {
-    /// Returns whether any node looks as if it reports the end of set-up.
-    pub fn mentions_setup(&self) -> bool {
-        let mut search = Search { system: self, seen: BTreeSet::new(), bytes_left: BYTES_MAX };
-        self.layout.samples().any(|(node, _)| {
-            let processes = self.node_processes(&sample_place(node), true).unwrap_or_default();
-            processes.iter().any(|process| search.in_process(node, process))
-        })
-    }
+/// Returns whether any node looks as if it reports the end of set-up.
+pub(super) fn mentions_setup(system: &ExternalSystem) -> bool {
+    let mut search = Search { system, seen: BTreeSet::new(), bytes_left: BYTES_MAX };
+    system.layout.samples().any(|(node, _)| {
+        let processes = system.programs().node_processes(&sample_place(node), true).unwrap_or_default();
+        processes.iter().any(|process| search.in_process(node, process))
+    })
 }
 
 impl Search<'_> {
@@ -95,7 +93,7 @@ impl Search<'_> {
 
     /// Opens a regular file of a node or of the host, unless it has been read or the budget is spent.
     fn open(&mut self, node: Option<NodeId>, path: &Path) -> Option<std::io::Take<File>> {
-        let path = self.system.locate(node, path)?;
+        let path = self.system.commands().locate(node, path)?;
         let length = path.metadata().ok().filter(|file| file.is_file())?.len();
         if !self.seen.insert(path.clone()) {
             return None;

@@ -7,8 +7,9 @@ use regex_lite::Regex;
 use serde::Deserialize;
 use toml::Value;
 
+use super::definition::Definition;
 use super::file::{Scalar, is_plain_name};
-use super::{ExternalSystem, printable};
+use super::printable;
 
 /// Each pattern is matched against every line of the logs.
 const STATES_MAX: usize = 32;
@@ -36,34 +37,32 @@ struct Keys {
     unless: BTreeMap<String, Value>,
 }
 
-impl ExternalSystem {
-    /// Returns the declared states.
-    pub fn states(&self) -> anyhow::Result<Vec<RareState>> {
-        ensure!(self.file.states.len() <= STATES_MAX, "a system has at most {STATES_MAX} states\n{HINT}");
-        let mut states = Vec::new();
-        for (name, StateSpec(keys)) in &self.file.states {
-            ensure!(is_plain_name(name), "a name has letters, digits, `-` and `_`, unlike {name:?}\n{HINT}");
-            states.push(self.state(name, keys).with_context(|| format!("`{name}`"))?);
-        }
-        Ok(states)
+/// Returns the declared states.
+pub(super) fn states(definition: Definition<'_>) -> anyhow::Result<Vec<RareState>> {
+    ensure!(definition.file.states.len() <= STATES_MAX, "a system has at most {STATES_MAX} states\n{HINT}");
+    let mut states = Vec::new();
+    for (name, StateSpec(keys)) in &definition.file.states {
+        ensure!(is_plain_name(name), "a name has letters, digits, `-` and `_`, unlike {name:?}\n{HINT}");
+        states.push(state(definition, name, keys).with_context(|| format!("`{name}`"))?);
     }
+    Ok(states)
+}
 
-    fn state(&self, name: &str, keys: &Keys) -> anyhow::Result<RareState> {
-        let pattern = self.scope().pattern(&keys.log)?;
-        ensure!(!pattern.is_match(""), "the pattern matches an empty line, and so shows nothing\n{HINT}");
-        let mut is_expected = true;
-        for (key, values) in &keys.unless {
-            let parameter = self.file.parameters.get(key);
-            let parameter =
-                parameter.with_context(|| format!("`unless`: {} is no parameter\n{HINT}", printable(key)))?;
-            for value in values.as_array().map_or(std::slice::from_ref(values), Vec::as_slice) {
-                let Scalar(value) =
-                    Scalar::try_from(value.clone()).map_err(|error| anyhow!("`unless`: {error}\n{HINT}"))?;
-                is_expected &= value != parameter.value;
-            }
+fn state(definition: Definition<'_>, name: &str, keys: &Keys) -> anyhow::Result<RareState> {
+    let pattern = definition.scope().pattern(&keys.log)?;
+    ensure!(!pattern.is_match(""), "the pattern matches an empty line, and so shows nothing\n{HINT}");
+    let mut is_expected = true;
+    for (key, values) in &keys.unless {
+        let parameter = definition.file.parameters.get(key);
+        let parameter =
+            parameter.with_context(|| format!("`unless`: {} is no parameter\n{HINT}", printable(key)))?;
+        for value in values.as_array().map_or(std::slice::from_ref(values), Vec::as_slice) {
+            let Scalar(value) =
+                Scalar::try_from(value.clone()).map_err(|error| anyhow!("`unless`: {error}\n{HINT}"))?;
+            is_expected &= value != parameter.value;
         }
-        Ok(RareState { name: name.to_owned(), pattern, is_expected })
     }
+    Ok(RareState { name: name.to_owned(), pattern, is_expected })
 }
 
 impl TryFrom<Value> for StateSpec {

@@ -11,6 +11,9 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 
 use super::ExternalSystem;
+use super::node_files::NodeFiles;
+use super::roles::Layout;
+use crate::Place;
 
 /// The name of the older version's file in a run directory.
 pub const UPGRADE_FILE_NAME: &str = "upgrade-from.toml";
@@ -23,9 +26,14 @@ pub(super) struct Upgrade {
     with_old_files: Mutex<BTreeSet<NodeId>>,
 }
 
-impl ExternalSystem {
-    /// Makes the nodes start as `from` says: another file, or assignments such as `a=1,b=2` on top of `set`.
-    pub fn upgrade_from(&mut self, name: &str, set: &[String], from: &Path) -> anyhow::Result<()> {
+impl Upgrade {
+    /// Loads the older version of `newer`, which was itself loaded as `name` with the assignments `set`.
+    pub(super) fn load(
+        newer: &ExternalSystem,
+        name: &str,
+        set: &[String],
+        from: &Path,
+    ) -> anyhow::Result<Upgrade> {
         let text = from.to_string_lossy();
         let mut from = match text.contains('=') && !from.exists() {
             true => ExternalSystem::load(name, &[set, &assignments(&text)].concat())?,
@@ -35,49 +43,41 @@ impl ExternalSystem {
             Vec::from_iter(system.layout.nodes.keys().map(|&node| system.layout.table(node).role.clone()))
         };
         ensure!(
-            shape(&from) == shape(self),
+            shape(&from) == shape(newer),
             "--upgrade-from: the two versions differ in their roles\nhint: both need the same nodes"
         );
-        from.node_values = Arc::clone(&self.node_values);
-        from.reporting = Arc::clone(&self.reporting);
-        let (replaced, with_old_files) = Default::default();
-        self.upgrade = Some(Upgrade { from: Box::new(from), replaced, with_old_files });
-        Ok(())
+        from.node_values = Arc::clone(&newer.node_values);
+        from.reporting = Arc::clone(&newer.reporting);
+        Ok(Upgrade { from: Box::new(from), replaced: Mutex::default(), with_old_files: Mutex::default() })
     }
 
-    pub(super) fn previous(&self) -> Option<&ExternalSystem> {
-        self.upgrade.as_ref().map(|upgrade| &*upgrade.from)
+    pub(super) fn older(&self) -> &ExternalSystem {
+        &self.from
     }
 
-    /// Returns the version that a node runs from its next start. One that may not be killed starts on the newer.
-    pub fn version_of(&self, node: NodeId) -> &ExternalSystem {
-        let is_replaceable = || {
-            self.layout.table(node).is_job || self.file_of(node).faults().names().contains(&"kill".to_owned())
-        };
-        let upgrade =
-            self.upgrade.as_ref().filter(|it| !it.replaced.locked().contains(&node) && is_replaceable());
-        upgrade.map_or(self, |upgrade| &upgrade.from)
-    }
-
-    pub(super) fn outdated_nodes(&self) -> Vec<NodeId> {
-        let nodes = self.hosts.get().into_iter().flat_map(|hosts| hosts.keys().copied());
-        nodes.filter(|&node| !std::ptr::eq(self.version_of(node), self)).collect()
+    /// Returns whether a node's next start runs the older version. One that may not be killed starts on the newer.
+    pub(super) fn is_outdated(&self, newer: &Layout, node: NodeId) -> bool {
+        let table = newer.table(node);
+        !self.replaced.locked().contains(&node)
+            && (table.is_job || table.file.faults().names().contains(&"kill".to_owned()))
     }
 
     pub(super) fn replace(&self, node: NodeId) {
-        if let Some(upgrade) = &self.upgrade {
-            upgrade.replaced.locked().insert(node);
-            upgrade.with_old_files.locked().insert(node);
-        }
+        self.replaced.locked().insert(node);
+        self.with_old_files.locked().insert(node);
     }
 
     /// Returns, once, the `[files]` in which a node that has been replaced differs from its older version.
-    pub fn changed_files(&self, place: &crate::Place) -> anyhow::Result<Vec<(String, String)>> {
-        let Some(upgrade) = self.upgrade.as_ref().filter(|it| it.with_old_files.locked().remove(&place.node))
-        else {
+    pub(super) fn take_changed_files(
+        &self,
+        newer: &NodeFiles<'_>,
+        place: &Place,
+    ) -> anyhow::Result<Vec<(String, String)>> {
+        if !self.with_old_files.locked().remove(&place.node) {
             return Ok(Vec::new());
-        };
-        let (old, mut new) = (upgrade.from.render_files(place)?, self.render_files(place)?);
+        }
+        let old = self.from.node_files().render_files(place)?;
+        let mut new = newer.render_files(place)?;
         new.retain(|file| !old.contains(file));
         Ok(new)
     }

@@ -4,36 +4,34 @@ use anyhow::{Context, ensure};
 use ordeal_base::text::printable;
 use regex_lite::Regex;
 
-use super::ExternalSystem;
+use super::definition::Definition;
 
-impl ExternalSystem {
-    /// Refuses a server that is older than `min_version`.
-    pub(super) fn check_version(&self, line: &str) -> anyhow::Result<()> {
-        let Some(minimum) = self.min_version()? else { return Ok(()) };
-        let hint = self.file.install.as_deref().map(|install| format!(" ({})", printable(install)));
-        ensure!(
-            is_at_least(line, &minimum)?,
-            "{} needs release {minimum} or later, but this is {}\nhint: use a newer one{}",
-            self.file.name,
-            super::excerpt(line),
-            hint.unwrap_or_default()
-        );
-        Ok(())
-    }
+/// Refuses a server that is older than `min_version`.
+pub(super) fn check_version(definition: Definition<'_>, line: &str) -> anyhow::Result<()> {
+    let Some(minimum) = min_version(definition)? else { return Ok(()) };
+    let hint = definition.file.install.as_deref().map(|install| format!(" ({})", printable(install)));
+    ensure!(
+        is_at_least(line, &minimum)?,
+        "{} needs release {minimum} or later, but this is {}\nhint: use a newer one{}",
+        definition.file.name,
+        super::excerpt(line),
+        hint.unwrap_or_default()
+    );
+    Ok(())
+}
 
-    /// Returns `min_version` with the present parameters. A template that produces nothing sets no limit.
-    pub(super) fn min_version(&self) -> anyhow::Result<Option<String>> {
-        let Some(template) = &self.file.min_version else { return Ok(None) };
-        ensure!(
-            self.file.version.is_some(),
-            "it needs `version`\nhint: add a command that prints the server's version"
-        );
-        let minimum = self.scope().render(template)?;
-        if minimum.is_empty() {
-            return Ok(None);
-        }
-        numbers(&minimum).map(|_| Some(minimum))
+/// Returns `min_version` with the present parameters. A template that produces nothing sets no limit.
+pub(super) fn min_version(definition: Definition<'_>) -> anyhow::Result<Option<String>> {
+    let Some(template) = &definition.file.min_version else { return Ok(None) };
+    ensure!(
+        definition.file.version.is_some(),
+        "it needs `version`\nhint: add a command that prints the server's version"
+    );
+    let minimum = definition.scope().render(template)?;
+    if minimum.is_empty() {
+        return Ok(None);
     }
+    numbers(&minimum).map(|_| Some(minimum))
 }
 
 /// Returns whether a line names the release `minimum` or a later one. A line without a release, such as that of a

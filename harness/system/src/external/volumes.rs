@@ -12,7 +12,9 @@ use anyhow::{Context, bail, ensure};
 use ordeal_base::node_id::NodeId;
 use ordeal_lab::machine::{Mount, resolve_within};
 
-use super::ExternalSystem;
+use super::images::Images;
+use super::inline_files;
+use super::roles::Layout;
 
 /// The most that is copied from the host into one volume.
 const COPY_BYTES_MAX: u64 = 256 << 20;
@@ -109,22 +111,30 @@ impl Volume {
     }
 }
 
-impl ExternalSystem {
+/// Decides where the files of each volume are, and fills it.
+#[derive(Clone, Copy)]
+pub(super) struct Volumes<'a> {
+    pub(super) layout: &'a Layout,
+    pub(super) images: Images<'a>,
+}
+
+impl Volumes<'_> {
     /// Returns the mounts of a node or a job, the outer ones first. `cluster` is the directory of the nodes.
     pub(super) fn mounts(&self, node: NodeId, cluster: &Path) -> Vec<Mount> {
         let mount = |source, target: &str| Mount { source, target: target.into(), is_read_only: false };
         let data_dir = self.layout.nodes[&node].data_dir.iter();
-        let mut mounts = Vec::from_iter(data_dir.map(|path| mount(Some(self.data_dir(node, cluster)), path)));
-        mounts.extend(self.file_of(node).tmpfs.iter().map(|path| mount(None, path)));
+        let mut mounts =
+            Vec::from_iter(data_dir.map(|path| mount(Some(self.layout.data_dir(node, cluster)), path)));
+        mounts.extend(self.layout.file_of(node).tmpfs.iter().map(|path| mount(None, path)));
         mounts.extend(self.volumes(node).into_iter().map(|volume| {
             let source = match self.storage(node, &volume) {
                 Storage::Host(path) => path,
-                Storage::Disk(owner, path) => self.data_dir(owner, cluster).join(path),
+                Storage::Disk(owner, path) => self.layout.data_dir(owner, cluster).join(path),
                 Storage::Shared(name) => cluster.join("shared").join(name),
             };
             Mount { source: Some(source), target: volume.target, is_read_only: volume.is_read_only }
         }));
-        mounts.extend(self.inline_mounts(node, cluster));
+        mounts.extend(inline_files::inline_mounts(self.layout, node, cluster));
         mounts.sort_by_key(|mount| mount.target.components().count());
         mounts
     }
@@ -147,7 +157,7 @@ impl ExternalSystem {
                 }
                 Storage::Disk(..) | Storage::Shared(_) => continue,
             };
-            let (from, mut budget) = match (&volume.source, self.image_of(node)) {
+            let (from, mut budget) = match (&volume.source, self.images.image_of(node)) {
                 (Source::Host(path), _) => {
                     (path.canonicalize().unwrap_or_else(|_| path.clone()), COPY_BYTES_MAX)
                 }
@@ -177,14 +187,14 @@ impl ExternalSystem {
     pub(super) fn has_disk(&self, node: NodeId) -> bool {
         let is_on_disk =
             |volume: &Volume| !volume.is_file() && matches!(self.storage(node, volume), Storage::Disk(..));
-        self.image_of(node).is_none()
+        self.images.image_of(node).is_none()
             || self.layout.nodes[&node].data_dir.is_some()
             || self.volumes(node).iter().any(is_on_disk)
     }
 
     /// Returns where the harness finds a file that the container of a node has at its first start.
     pub(super) fn initial_file(&self, node: NodeId, path: &Path) -> Option<PathBuf> {
-        let image = self.image_of(node)?;
+        let image = self.images.image_of(node)?;
         let in_volume = self.volumes(node).into_iter().rev().find_map(|volume| match volume.source {
             Source::Host(source) => {
                 Some(source.join(path.strip_prefix(&volume.target).ok()?).components().collect())
@@ -210,11 +220,11 @@ impl ExternalSystem {
     /// Returns a node's own volumes, and those of its image that nothing replaces.
     fn volumes(&self, node: NodeId) -> Vec<Volume> {
         let (own, mut volumes) = (&self.layout.nodes[&node], self.layout.nodes[&node].volumes.clone());
-        for (path, _) in self.image_of(node).iter().flat_map(|image| &image.config.volumes).flatten() {
+        for (path, _) in self.images.image_of(node).iter().flat_map(|image| &image.config.volumes).flatten() {
             let target = Path::new(path);
             let is_replaced = volumes.iter().any(|volume| volume.target == target)
                 || own.data_dir.iter().any(|dir| target.starts_with(dir))
-                || self.file_of(node).tmpfs.iter().any(|dir| target == Path::new(dir));
+                || self.layout.file_of(node).tmpfs.iter().any(|dir| target == Path::new(dir));
             if !is_replaced && Volume::check_target(path).is_ok() {
                 volumes.push(Volume { target: target.to_owned(), copies_image: true, ..Volume::default() });
             }

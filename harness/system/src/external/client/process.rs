@@ -67,6 +67,10 @@ pub(crate) struct ProcessClient {
 }
 
 impl Shared {
+    pub(crate) fn speed(&self) -> Speed {
+        self.speed.get().copied().unwrap_or_default()
+    }
+
     /// Returns the last lines of the clients' stderr, for an error message.
     pub(crate) fn log_tail(&self) -> String {
         self.log.get().map(|log| log.end().quoted_tail()).unwrap_or_default()
@@ -104,7 +108,7 @@ impl Transport for ProcessClient {
     fn exchange(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Completion> {
         self.last_id += 1;
         let request = encode(self.last_id, op)?;
-        let speed = self.shared.speed.get().copied().unwrap_or_default();
+        let speed = self.shared.speed();
         let (mut running, grace) = match self.running.take() {
             Some(running) => (running, speed.shorten(REPLY_GRACE, REPLY_GRACE_MIN)),
             None => {

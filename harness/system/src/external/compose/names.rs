@@ -111,7 +111,7 @@ mod tests {
         .unwrap();
         let system = ExternalSystem::load(dir.path().to_str().unwrap(), &[]).unwrap();
         let hosts = system.layout.nodes.keys().map(|&id| (id, Ipv4Addr::from(id.0).into())).collect();
-        let text = system.host_lines(&hosts);
+        let text = crate::external::names::host_lines(&system.layout, &hosts);
         assert!(text.lines().all(|line| line.len() < 511), "{text}");
         let mut found = Vec::new();
         for (id, ip) in &hosts {

@@ -22,7 +22,7 @@ fn load(text: &str, files: &[(&str, &str)], set: &[&str]) -> Result<(ExternalSys
 /// Renders a template, or a list of them.
 fn rendered(system: &ExternalSystem, value: &Value) -> Vec<String> {
     let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-    values.iter().map(|it| system.scope().render(it.as_str().unwrap()).unwrap()).collect()
+    values.iter().map(|it| system.definition().scope().render(it.as_str().unwrap()).unwrap()).collect()
 }
 
 #[test]
@@ -48,7 +48,7 @@ x-ordeal:
         (roles[1].allows("kill"), roles[0].allows("kill"), roles[0].allows("clocks")),
         (false, true, false)
     );
-    assert_eq!((system.layout.size(), system.jobs().len()), (Some(4), 1));
+    assert_eq!((system.layout.size(), system.layout.jobs().len()), (Some(4), 1));
 }
 
 #[test]
