@@ -11,7 +11,7 @@ use ordeal_lab::NetChoice;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::DiskModel;
 
-use crate::{ActionInterval, FaultSelection, Mix, ReadLevel, Strategy, Variation, WorkloadName};
+use crate::{ActionInterval, FaultSelection, Goal, Mix, ReadLevel, Strategy, Variation, WorkloadName};
 
 /// A field of a struct that clap parses.
 pub struct Field {
@@ -103,7 +103,7 @@ macro_rules! flag_values {
 }
 flag_values!(variant => DiskModel, NetChoice, ReadLevel, Strategy, Variation);
 flag_values!(displayed => bool, u16, u32, u64, usize, String);
-flag_values!(displayed => ActionInterval, ConsistencyModel, FaultSelection, Mix, Speed, WorkloadName);
+flag_values!(displayed => ActionInterval, ConsistencyModel, FaultSelection, Goal, Mix, Speed, WorkloadName);
 
 fn displayed(value: &impl ToString) -> Vec<String> {
     vec![value.to_string()]

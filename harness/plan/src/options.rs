@@ -17,7 +17,7 @@ use super::declare::{millis, name, path, settings, text};
 use super::entry::kinds_of;
 use super::headings::{SEARCH, STORE, SYSTEM, WORKLOAD};
 use super::{
-    ActionInterval, Entry, FaultKind, FaultSelection, KindSet, Mix, ReadLevel, Settings, Variation,
+    ActionInterval, Entry, FaultKind, FaultSelection, Goal, KindSet, Mix, ReadLevel, Settings, Variation,
     WorkloadName, has_episodes,
 };
 
@@ -173,6 +173,10 @@ settings! {
         /// Duration of the workload and the faults [default: 30s, and 10s more for each further role]
         #[arg(long, value_name = "TIME", value_parser = span, help_heading = WORKLOAD)]
         time: Option<Duration> = Option::or, "time" Options::fixed_time;
+        /// End once all of these goals are met: ops=500 (completed operations), faults=3, or a fault kind as in kill=1.
+        /// --time is then the limit, 10m by default, at which a missed goal exits with code 14
+        #[arg(long, value_name = "GOALS", value_delimiter = ',', help_heading = WORKLOAD)]
+        until: Vec<Goal> = replace => "until" list;
     }
 }
 
@@ -245,6 +249,11 @@ impl Options {
             below.auto_time = false;
         }
         self.merge(below)
+    }
+
+    /// Returns the fault kinds that its goals name.
+    pub fn goal_kinds(&self) -> KindSet {
+        self.until.iter().filter_map(|goal| goal.kind()).collect()
     }
 
     pub fn is_aimed(&self) -> bool {

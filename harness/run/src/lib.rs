@@ -22,6 +22,7 @@ mod durability;
 mod end_state;
 pub mod episodes;
 mod fault_table;
+mod goals;
 pub mod jobs;
 pub mod keep_up;
 mod memory;
@@ -63,6 +64,7 @@ use ordeal_workload::registry::Entry;
 
 pub use self::capabilities::capabilities;
 use self::confined::confine;
+use self::goals::GoalWatch;
 use self::keep_up::{Finished, KeepUp};
 use self::monitor::Monitor;
 use self::request::AfterFailure;
@@ -85,6 +87,8 @@ struct Run<'a> {
     audit: Option<audit::Audit>,
     /// Present if they are the workload.
     jobs: Option<jobs::Jobs>,
+    /// Present if it ends at goals.
+    goals: Option<GoalWatch<'a>>,
     /// Set before the nodes start, if they can report assertions.
     collector: OnceLock<Arc<Collector>>,
     coverage: Mutex<Coverage>,
@@ -129,7 +133,8 @@ pub(crate) fn execute_here(
     if let Some(conditions) = &conditions {
         lines.push(ordeal_base::text::printable(&format!("conditions: {conditions}")));
     }
-    let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(settings, free));
+    let warning = memory::free_bytes()
+        .and_then(|free| memory::low_memory_warning(&memory::expected(settings, &options.until), free));
     for line in lines.iter().chain(&warning).chain(&describe_roles(&capabilities.roles)) {
         screen.say(line);
     }
@@ -137,6 +142,10 @@ pub(crate) fn execute_here(
     if options.auto_time {
         let (count, minutes) = (session.plan.entries.len(), Options::AUTO_TIME_MAX.as_secs() / 60);
         screen.say(&format!("time: until {count} episodes have run, at most {minutes} minutes"));
+    }
+    if !options.until.is_empty() {
+        let goals = Vec::from_iter(options.until.iter().map(ToString::to_string)).join(" and ");
+        screen.say(&format!("time: until {goals}, at most {}", ordeal_plan::seconds(settings.time_ms)));
     }
     let speed = Some(options.speed()).filter(|speed| speed.is_fast());
     if let Some(speed) = speed {
@@ -146,6 +155,7 @@ pub(crate) fn execute_here(
     let run = Run {
         audit: audit::Audit::of(spec, &capabilities, choice.kind, session.origin),
         jobs: workload.is_jobs().then(|| jobs::Jobs::of_session(&session)).transpose()?,
+        goals: GoalWatch::of(spec),
         session,
         spec,
         transport,
@@ -175,10 +185,19 @@ pub(crate) fn execute_here(
     if let Some(warning) = outside.and_then(confined::warning) {
         run.session.warn(warning);
     }
-    run.session.report_error(run.write_executed().map_err(Into::into));
+    run.report_missed_goals();
+    // A run with goals was meant to have only the entries that had their turn.
+    let mut meant = spec.entries.clone();
+    let written = run.executed_entries().and_then(|executed| {
+        if run.goals.is_some() {
+            meant.clone_from(&executed);
+        }
+        run.write_executed(executed)
+    });
+    run.session.report_error(written.map_err(Into::into));
     run.session.report_error(run.count_states());
     let expected = Expected {
-        kinds: expected_kinds(spec, &capabilities.roles),
+        kinds: expected_kinds(spec, &meant, &capabilities.roles),
         fails_over: capabilities.fails_over && settings.nodes >= 3,
         own_episodes: episodes::registered(),
         states: run.expected_states(),
@@ -213,11 +232,12 @@ fn describe_kinds(spec: &TestSpec) -> String {
     if excluded.is_empty() { listed.to_string() } else { format!("{listed}, but no {excluded}") }
 }
 
-/// Returns the kinds that a run is weak without: the base kinds and the named kinds that its plan has.
-fn expected_kinds(spec: &TestSpec, roles: &[NodeRole]) -> KindSet {
-    let planned =
-        if has_episodes(&spec.entries) { episodes::kinds(&spec.entries) } else { kinds_of(&spec.entries) };
-    let mut expected = planned.filter(FaultKind::is_base);
+/// Returns the kinds that a run is weak without: the base kinds of the entries that it was `meant` to have, and the named
+/// kinds of its plan.
+fn expected_kinds(spec: &TestSpec, meant: &[ordeal_plan::Entry], roles: &[NodeRole]) -> KindSet {
+    let kinds = if has_episodes(&spec.entries) { episodes::kinds } else { kinds_of };
+    let planned = kinds(&spec.entries);
+    let mut expected = kinds(meant).filter(FaultKind::is_base);
     // A focused run is one of many, which cover the kinds between them.
     if has_episodes(&spec.entries) && spec.options.varies(Variation::Episodes) {
         expected = expected.filter(|kind| spec.options.first.iter().any(|name| name == kind.name()));

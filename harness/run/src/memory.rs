@@ -1,7 +1,8 @@
 //! Warns if a run's history will not fit into memory for the final check.
 
 use ordeal_history::Operation;
-use ordeal_plan::{KeyKind, Settings};
+use ordeal_plan::goal::Counter;
+use ordeal_plan::{Goal, KeyKind, Settings};
 
 /// The size of an operation with its names and values, as the partitioned checker estimates it.
 const OPERATION_BYTES: u64 = size_of::<Operation>() as u64 + 128;
@@ -21,6 +22,17 @@ pub(super) fn free_bytes() -> Option<u64> {
     // Without a limit, the file is missing or contains `max`.
     let limit = std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok();
     Some(limit.and_then(|limit| limit.trim().parse().ok()).map_or(free, |limit: u64| free.min(limit)))
+}
+
+/// Returns the settings with the time that the operations of any goals take, in place of the time limit.
+pub(super) fn expected(settings: &Settings, goals: &[Goal]) -> Settings {
+    if goals.is_empty() {
+        return settings.clone();
+    }
+    let operations =
+        goals.iter().filter(|goal| goal.counter == Counter::Operations).map(|goal| goal.count).max();
+    let time_ms = operations.unwrap_or(0).saturating_mul(1_000) / u64::from(settings.rate);
+    Settings { time_ms: time_ms.clamp(1, settings.time_ms), ..settings.clone() }
 }
 
 /// Returns a warning if the run would record more than this machine can check at the end.

@@ -34,7 +34,7 @@ use super::transport::Start;
 
 /// How long a run that was interrupted waits for its cluster to recover.
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(10);
-/// With `--time auto`, episodes wait as in a run of this length: up to a minute for the first failover.
+/// With `--time auto` or goals, episodes wait as in a run of this length: up to a minute for the first failover.
 const AUTO_TIME_SCALE: Duration = Duration::from_secs(180);
 /// A run of the default length may take this many times as long.
 const EXTENSION_FACTOR: u32 = 3;
@@ -119,7 +119,26 @@ impl Run<'_> {
 
     /// Returns the time of which episodes take their shares.
     pub(super) fn time_scale(&self) -> Duration {
-        if self.spec.options.auto_time { AUTO_TIME_SCALE } else { self.time() }
+        if self.spec.options.auto_time {
+            AUTO_TIME_SCALE
+        } else if self.goals.is_some() {
+            self.time().min(AUTO_TIME_SCALE)
+        } else {
+            self.time()
+        }
+    }
+
+    /// Reports missed goals, unless a failure or an interrupt explains them. This comes last, because a run with a problem
+    /// skips some checks.
+    pub(super) fn report_missed_goals(&self) {
+        let session = &self.session;
+        let is_explained =
+            session.has_problems() || session.interrupt.is_requested() || self.violation_seen().is_some();
+        if !is_explained
+            && let Some(problem) = self.goals.as_ref().and_then(|goals| goals.shortfall(self.time()))
+        {
+            session.report(problem);
+        }
     }
 
     fn drive(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
@@ -420,9 +439,13 @@ impl Run<'_> {
                 self.session.events.write(&Event::Interrupted { at_ns: self.session.now_ns() })?;
             }
             // A late schedule runs to its end, with the clients still active.
-            let over =
-                (self.spec.options.auto_time || start.elapsed() >= self.time()) && faults_over.is_set();
-            if stopped || over {
+            let are_faults_over = faults_over.is_set();
+            let mut may_end = self.spec.options.auto_time || start.elapsed() >= self.time();
+            if let Some(goals) = &self.goals {
+                goals.update(clients.tally(), &self.session.events);
+                may_end |= goals.is_settled(start.elapsed());
+            }
+            if stopped || (may_end && are_faults_over) {
                 return Ok(());
             }
             if !self.supervise(cluster, false) || clients.failed() || self.session.check_clients().is_err() {
@@ -451,6 +474,7 @@ impl Run<'_> {
                 let (done, all) = (self.coverage.locked().episodes.len(), self.session.plan.entries.len());
                 format!("{elapsed}, episode {} of {all}", all.min(done + 1))
             }
+            false if let Some(goals) = &self.goals => format!("{elapsed}, {}", goals.describe()),
             false if is_extended => format!("{elapsed} of at most {}", seconds(millis(self.time_limit()))),
             false if is_over => format!("{elapsed}, finishing after {time}"),
             false => format!("{elapsed} of {time}"),

@@ -1,9 +1,13 @@
 //! Writes the run's schedule: first as planned, and at the end as executed.
+//!
+//! The executed schedule of a run with goals has its real length in their place. With them, a candidate of `shrink` that
+//! lacks some faults would be refused, and one with a shorter time would fail for that reason alone.
 
 use std::time::Duration;
 
 use ordeal_base::threads::Lock;
-use ordeal_plan::{Entry, Item, Schedule, TIME_MS_MIN, has_episodes};
+use ordeal_base::units::millis;
+use ordeal_plan::{Entry, Item, Schedule, TIME_MS_MAX, TIME_MS_MIN, has_episodes};
 use ordeal_results::artifacts::{Event, StoreError};
 
 use super::Run;
@@ -14,19 +18,30 @@ impl Run<'_> {
     }
 
     /// Missed faults are kept as planned. Faults whose time never came are left out.
-    pub(super) fn write_executed(&self) -> Result<(), StoreError> {
+    pub(super) fn executed_entries(&self) -> Result<Vec<Entry>, StoreError> {
         let has_episodes = has_episodes(&self.spec.entries);
         let mut faults = if has_episodes { self.episodes_as_executed() } else { self.faults_as_executed()? };
         faults.sort_by_key(|planned| planned.at_ms);
+        Ok(faults)
+    }
+
+    pub(super) fn write_executed(&self, faults: Vec<Entry>) -> Result<(), StoreError> {
         // From here on, the run is one of the length that it turned out to have.
         let end_ms = faults.iter().map(Entry::until_ms).fold(TIME_MS_MIN, u64::max);
         // Timed faults extend a run when they wait for a count of operations.
-        let may_extend = self.spec.may_extend || !has_episodes;
+        let may_extend = self.spec.may_extend || !has_episodes(&self.spec.entries);
         let is_extended =
             may_extend && faults.last().is_some_and(|last| last.at_ms >= self.spec.settings().time_ms);
-        let time_ms = (self.spec.options.auto_time || is_extended).then_some(end_ms);
+        let mut time_ms = (self.spec.options.auto_time || is_extended).then_some(end_ms);
+        let mut plan = self.session.plan.clone();
+        if let Some(goals) = &self.goals {
+            time_ms = Some(goals.length().map_or(0, millis).max(end_ms).min(TIME_MS_MAX));
+            // Later timed faults must not count as planned in vain. Later episodes stay, to be listed as not tested.
+            if !has_episodes(&plan.entries) {
+                plan.entries.clone_from(&faults);
+            }
+        }
         if let Some(time_ms) = time_ms {
-            let mut plan = self.session.plan.clone();
             plan.settings.time_ms = time_ms;
             self.session.dir.write_plan(&plan)?;
         }
@@ -71,6 +86,7 @@ impl Run<'_> {
         if let Some(time_ms) = time_ms {
             options.time = Some(Duration::from_millis(time_ms));
             options.auto_time = false;
+            options.until.clear();
         }
         // The measurement is in real time, but the setting is on the nodes' clocks.
         let measured = self.coverage.locked().failover_ms.map(Duration::from_millis);

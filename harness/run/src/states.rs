@@ -61,7 +61,7 @@ impl Run<'_> {
 
     /// Returns the states that the run should reach. One that has only some of the episodes promises none.
     pub(super) fn expected_states(&self) -> ExpectedStates {
-        if self.spec.options.varies(Variation::Episodes) {
+        if self.spec.options.varies(Variation::Episodes) || self.goals.is_some() {
             return ExpectedStates::default();
         }
         self.possible_states()

@@ -24,6 +24,7 @@ mod upgrade;
 
 use std::time::{Duration, Instant};
 
+use ordeal_base::latch::Latch;
 use ordeal_base::threads::Lock;
 use ordeal_cluster::Cluster;
 use ordeal_plan::{Entry, KindSet, PlannedEpisode, Sequence, Variation};
@@ -42,6 +43,7 @@ use self::scheduler::{Gain, Progress, Scheduler, Turn};
 pub(crate) use self::scope::validate;
 pub use self::scripts::Nemesis;
 use crate::Run;
+use crate::goals::{Cutoff, GoalWatch};
 use crate::monitor::snapshots_installed;
 use crate::nemesis::action_error::ScheduleError;
 
@@ -93,10 +95,17 @@ pub(super) fn run(
     }
     let mut scheduler = Scheduler::new(entries, run.time(), run.time_limit(), run.spec.options.auto_time);
     let expects_installation = run.expected_states().installation;
+    let cutoff = run.goals.as_ref().map(GoalWatch::cutoff);
+    let mut next_index = 0;
     loop {
         upgrade::advance(&mut cx)?;
+        if let Some(goals) = &run.goals {
+            goals.update(load.tally(), &session.events);
+        }
+        let is_cut_off = || Cutoff::latch_of(cutoff, next_index).is_some_and(Latch::is_set);
         while run.wants_quiet()
             && cx.elapsed() < run.time()
+            && !is_cut_off()
             && !session.stop.wait(context::waits::POLL_INTERVAL_MAX)
         {}
         cluster.network().observe_traffic();
@@ -120,7 +129,13 @@ pub(super) fn run(
             Some(if lacks_installation { Gain::Essential } else { gain })
         };
         let Some(turn) = scheduler.next(&progress, gain_of) else { break };
-        let is_quiet_to_the_end = run.wants_quiet() && cx.elapsed() >= run.time();
+        let is_quiet_to_the_end = run.wants_quiet() && (cx.elapsed() >= run.time() || is_cut_off());
+        next_index = turn.index + 1;
+        if !scheduler.seeks_first_fault(cx.has_fault)
+            && Cutoff::latch_of(cutoff, turn.index).is_some_and(|latch| latch.wait_until(start + turn.start))
+        {
+            break;
+        }
         if is_quiet_to_the_end || session.stop.wait_until(start + turn.start) {
             break;
         }

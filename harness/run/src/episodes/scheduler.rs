@@ -108,7 +108,7 @@ impl<'a> Scheduler<'a> {
     ) -> Option<Turn> {
         let earlier_attempts = progress.failover_attempts;
         let is_extension = progress.now >= self.time;
-        let seeks_first_fault = !progress.has_fault && self.turns < FIRST_FAULT_ATTEMPTS;
+        let seeks_first_fault = self.seeks_first_fault(progress.has_fault);
         let is_over = progress.now >= self.limit && !seeks_first_fault;
         if let Some(last) = self.finished.take().filter(|last| !is_over && last.is_repeated(progress)) {
             let (repetition, allowance) = (last.repetition + 1, Allowance { is_extension, ..last.allowance });
@@ -148,6 +148,11 @@ impl<'a> Scheduler<'a> {
         *self.spent.entry(self.entries[turn.index].name).or_default() += took;
         self.turns += 1;
         self.finished = Some(turn);
+    }
+
+    /// Rule 7.
+    pub(super) fn seeks_first_fault(&self, has_fault: bool) -> bool {
+        !has_fault && self.turns < FIRST_FAULT_ATTEMPTS
     }
 
     /// Rule 4.

@@ -24,6 +24,7 @@ use super::active::ActiveFaults;
 use super::roles;
 use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, has_expired};
+use crate::goals::Cutoff;
 use crate::nemesis::action_error::fail;
 
 /// The timeout of a change with no other fault active: 100 times the usual duration, to allow for a busy
@@ -58,6 +59,8 @@ pub(crate) struct Changes<'a> {
     pub timeout: Duration,
     /// Set when the run must stop.
     pub stop: &'a Latch,
+    /// Present if the plan may end early.
+    pub cutoff: Option<Cutoff<'a>>,
 }
 
 /// A change that could not be undone yet.
@@ -109,8 +112,9 @@ impl Changes<'_> {
             let Some(requested) = planned.fault().filter(|requested| requested.kind == kind) else {
                 continue;
             };
-            let Some(due) = self.wait_for(planned) else {
-                if !self.stop.is_set() {
+            let end = self.end_of(fault);
+            let Some(due) = self.wait_for(planned, end) else {
+                if !end.is_set() && !self.stop.is_set() {
                     self.log().skipped(fault, requested, TRIGGER_NOT_FIRED)?;
                 }
                 return Ok(None);
@@ -152,17 +156,17 @@ impl Changes<'_> {
         }
     }
 
-    /// Waits for the fault's start time and trigger, and returns that time, or `None` if the run ends first.
-    fn wait_for(&self, planned: &Entry) -> Option<Instant> {
+    /// Waits for the fault's start time and trigger, and returns that time, or `None` if `end` is set first.
+    fn wait_for(&self, planned: &Entry, end: &Latch) -> Option<Instant> {
         let due = self.start + Duration::from_millis(planned.at_ms);
         let time = Duration::from_millis(self.plan.settings.time_ms);
-        if self.stop.wait_until(due) {
+        if end.wait_until(due) || self.stop.is_set() {
             return None;
         }
         let trigger = planned.trigger.as_ref();
         let mut watch = Watch::default();
         while !watch.has_fired(trigger, self.target) {
-            let is_stopped = self.stop.wait(POLL_INTERVAL);
+            let is_stopped = end.wait(POLL_INTERVAL);
             if is_stopped || has_expired(trigger, self.target.answered(), self.start.elapsed(), time) {
                 watch.release(trigger, self.target);
                 return None;
@@ -170,6 +174,11 @@ impl Changes<'_> {
         }
         watch.release(trigger, self.target);
         Some(if trigger.is_some() { Instant::now() } else { due })
+    }
+
+    /// Returns the latch that is set once the fault with this number is no longer wanted.
+    fn end_of(&self, fault: usize) -> &Latch {
+        Cutoff::latch_of(self.cutoff, fault).unwrap_or(self.stop)
     }
 
     fn log(&self) -> FaultLog<'_> {
@@ -293,7 +302,7 @@ impl Changes<'_> {
             if reason.waits {
                 // The timeout starts once the change is possible, if that happens within this run.
                 since = Instant::now();
-                if self.stop.wait(PAUSE) || since >= end {
+                if self.end_of(change.fault).wait(PAUSE) || since >= end {
                     return Ok(Attempt::Missed(reason));
                 }
                 continue;
@@ -333,7 +342,7 @@ impl Changes<'_> {
 
     fn undo_one(&self, change: &Change, action: &Action) -> Result<Option<Evidence>, ScheduleError> {
         let last_ms = self.plan.entries.iter().map(|planned| planned.until_ms()).max().unwrap_or(0);
-        let planned_end = self.start + Duration::from_millis(last_ms);
+        let mut planned_end = self.start + Duration::from_millis(last_ms);
         let since = Instant::now();
         let mut stopped_at = None;
         loop {
@@ -342,6 +351,9 @@ impl Changes<'_> {
                 Err(error) => error,
             };
             let now = Instant::now();
+            if self.end_of(change.fault).is_set() {
+                planned_end = planned_end.min(now);
+            }
             if self.stop.is_set() {
                 let stopped_at = *stopped_at.get_or_insert(now);
                 if now >= stopped_at + STOPPED_TIME_MAX {

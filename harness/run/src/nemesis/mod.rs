@@ -38,6 +38,7 @@ pub(crate) use self::tolerated::make_tolerated;
 pub(crate) use self::trigger::check_triggers;
 use super::Run;
 use crate::episodes;
+use crate::goals::GoalWatch;
 
 /// How long a serving cluster may take to restore its initial membership.
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -76,6 +77,9 @@ impl Run<'_> {
             });
             let watched = self.watch(cluster, clients, start, &over);
             self.session.stop.set();
+            if let Some(goals) = &self.goals {
+                goals.end(start.elapsed());
+            }
             let ended = cluster
                 .supervisor()
                 .waits()
@@ -110,6 +114,7 @@ impl Run<'_> {
     /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
     fn all_faults(&self, target: &Cluster, clients: &Observers, start: Instant) -> Vec<Option<ThreadResult>> {
         let (active_faults, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
+        let cutoff = self.goals.as_ref().map(GoalWatch::cutoff);
         let changes = Changes {
             plan: &self.session.plan,
             target,
@@ -119,6 +124,7 @@ impl Run<'_> {
             start,
             timeout: CHANGE_TIMEOUT,
             stop: self.session.stop,
+            cutoff,
         };
         let ended = |outcome: ThreadResult| outcome.inspect_err(|_| self.session.stop.set());
         // A change may need every node.
@@ -141,6 +147,7 @@ impl Run<'_> {
                 let await_gaps = || self.await_gaps(target, clients);
                 let schedule = TimedFaults::new(self.spec.settings(), entries, target, log, &active_faults)
                     .without(self.spec.excluded)
+                    .ending_at(cutoff)
                     .awaiting(&await_gaps);
                 ended(schedule.run(start, self.session.stop).map(|()| None))
             }));

@@ -20,6 +20,7 @@ use super::active::ActiveFaults;
 use super::injector::{Injector, Outcome};
 use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, has_expired, note_strike};
+use crate::goals::Cutoff;
 
 /// A schedule in progress.
 pub(crate) struct TimedFaults<'a> {
@@ -36,6 +37,7 @@ pub(crate) struct TimedFaults<'a> {
     first_leader: Option<NodeId>,
     /// Blocks while a healed cluster is not ready for its next fault.
     await_cluster: &'a dyn Fn(),
+    cutoff: Option<Cutoff<'a>>,
 }
 
 /// A step that is due. They are ordered by time.
@@ -71,6 +73,7 @@ impl<'a> TimedFaults<'a> {
             watches: BTreeMap::new(),
             first_leader: None,
             await_cluster: &|| {},
+            cutoff: None,
         }
     }
 
@@ -78,6 +81,11 @@ impl<'a> TimedFaults<'a> {
     pub(super) fn without(mut self, excluded: KindSet) -> Self {
         self.injector.victims.excluded = excluded;
         self
+    }
+
+    /// Leaves out the faults that have not begun at the cutoff. The active ones keep their duration.
+    pub(super) fn ending_at(self, cutoff: Option<Cutoff<'a>>) -> Self {
+        TimedFaults { cutoff, ..self }
     }
 
     /// Calls `await_cluster` before each fault that begins alone. The rest of the schedule moves by the time that it takes.
@@ -95,7 +103,14 @@ impl<'a> TimedFaults<'a> {
         let mut agenda = beginnings(&self.entries);
         let mut began_ms = 0;
         while let Some(Due { at_ms, step, number }) = agenda.pop_first() {
-            stop.wait_until(start + Duration::from_millis(at_ms));
+            let due = start + Duration::from_millis(at_ms);
+            if step == Step::Begin
+                && Cutoff::latch_of(self.cutoff, number).is_some_and(|latch| latch.wait_until(due))
+            {
+                self.release(number);
+                continue;
+            }
+            stop.wait_until(due);
             // A node that a trigger holds cannot wait.
             if step == Step::Begin && self.injector.active().is_empty() && self.watches.is_empty() {
                 let since = Instant::now();

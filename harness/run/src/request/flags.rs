@@ -164,7 +164,7 @@ mod tests {
              --vary=load,waits --action-interval=0s --action=compact=500ms --mix=writes=80% --audit=false \
              --audit-time=15s --memory=m --node-bin=n --node-arg=--x=1 --node-arg=-y --seed=1 --nodes=3 --groups=2 \
              --replicas=3 --shards=4 --clients=5 --keys=6 --rate=7 --workload=bank --read-level=stale --op-timeout=1500ns \
-             --time=90s --faults=all,stalls,-power --net=proxy --check-time=5s --check-memory=64 --require-ops=9 \
+             --time=90s --until=ops=500,faults=3,kill=1 --faults=all,stalls,-power --net=proxy --check-time=5s --check-memory=64 --require-ops=9 \
              --require=recover<5s,kill.lost<30% --stop-at-violation --pcap",
             "--time=auto --schedule=file",
             "--scenario=backup --scenario=all",

@@ -76,6 +76,16 @@ impl KindRules<'_> {
         Ok(requested.filter(needs_request))
     }
 
+    /// Returns those of some kinds that a plan can have.
+    pub(super) fn possible(&self, kinds: KindSet) -> KindSet {
+        kinds.filter(|kind| self.obstacle(kind).is_none())
+    }
+
+    /// Returns those of some kinds that at least one node takes.
+    pub(super) fn taken_by_roles(&self, kinds: KindSet) -> KindSet {
+        kinds.filter(|kind| self.roles.iter().any(|role| role.kinds().can_inject(kind)))
+    }
+
     /// Returns the kinds that take turns in the slots of a uniform plan.
     pub(super) fn of_uniform_plan(&self, requested: KindSet) -> KindSet {
         let mut kinds = requested;

@@ -50,6 +50,8 @@ pub struct TestSpec {
     pub entries: Vec<Entry>,
     /// Whether they come from a schedule, and not from the seed.
     pub is_written: bool,
+    /// The number of entries that the schedule itself has. Any later ones repeat them.
+    pub written_entries: usize,
     /// The faults of the schedule that `--time` has cut off.
     pub late_faults: Vec<Fault>,
     /// The kinds that the run may inject. The settings have only their families.
@@ -160,6 +162,7 @@ impl TestSpec {
             kinds: options.kinds_of_entries(&settings, &entries),
             requested: kinds_of(&entries).filter(|kind| !kind.is_base()),
             excluded: options.episode_faults.map(|selection| selection.excluded).unwrap_or_default(),
+            written_entries: entries.len(),
             settings,
             entries,
             is_written: true,

@@ -21,8 +21,8 @@ use ordeal_plan::shared_slots::share_slots;
 use ordeal_plan::timing::{repeated, rescale};
 use ordeal_plan::validate::{check_nodes, check_parameters};
 use ordeal_plan::{
-    Entry, Fault, FaultKind, FaultSelection, KindSet, LeftOut, Options, Settings, Start, Strategy, Variation,
-    Verb, WorkloadName, has_episodes, swarm, timed_families,
+    Entry, Fault, FaultKind, FaultSelection, Goal, KindSet, LeftOut, Options, Settings, Start, Strategy,
+    Variation, Verb, WorkloadName, has_episodes, swarm, timed_families,
 };
 
 use super::kinds::{KindRules, check_measurable};
@@ -74,6 +74,7 @@ impl LoadedRequest {
             options.workload.get_or_insert(WorkloadName::REGISTER);
         }
         let has_given_rate = options.rate.is_some();
+        resolve_time_limit(&mut options)?;
         let mut options = adapter.complete(options)?;
         // The run stores the rounds that it executed.
         if options.repeat.take() == Some(true) {
@@ -144,6 +145,7 @@ impl LoadedRequest {
         }
         let Some(mut rng) = draw::generator_of(&options, Variation::Setup) else { return options };
         let first: KindSet = options.first.iter().filter_map(|name| FaultKind::find(name)).collect();
+        let first = first.union(options.goal_kinds());
         let mut fallback = None;
         for _ in 0..SETUP_DRAWS_MAX {
             let mut drawn = options.clone();
@@ -177,6 +179,7 @@ impl LoadedRequest {
     fn required_families(&self, options: &Options) -> Vec<FaultKind> {
         let mut families = self.faults.named.families();
         families.extend(self.checks.require.iter().filter_map(|limit| Some(limit.kind?.family())));
+        families.extend(options.goal_kinds().families());
         for name in options.first.iter().chain(&options.nemesis) {
             families.extend(episodes::needed_families(name));
             if let Some(kind) = FaultKind::find(name) {
@@ -240,6 +243,10 @@ impl LoadedRequest {
         let entries = if let Some(entries) = written {
             entries
         } else {
+            // A goal puts its kind first, which also requests it. One that is impossible is refused below.
+            for kind in rules.possible(options.goal_kinds()).iter() {
+                options.first.push(kind.to_string());
+            }
             requested = rules.requested(wanted.named, &self.checks.require, &options.first)?;
             if is_uniform {
                 let mut entries = self.draw_timed(adapter, &mut settings, &nodes);
@@ -267,6 +274,9 @@ impl LoadedRequest {
         episodes::validate(&entries, &settings, kinds, &system)?;
         check_actions(options, &entries, &system.actions)?;
         check_measurable(&self.checks.require, kinds)?;
+        for goal in &options.until {
+            goal.check(&entries, rules.taken_by_roles(kinds))?;
+        }
         self.check_flags(options, &settings, &entries, rules.is_routed)?;
         check_speed(options.speed(), rules.is_routed)?;
         check_stalls(options, &self.checks)?;
@@ -390,6 +400,7 @@ pub fn resolve(
         }
         written = Some(faults);
     }
+    let written_entries = written.as_ref().map_or(0, Vec::len);
     let options = request.with_setup(&*adapter, options);
     let (mut options, has_default_time) =
         request.complete(&*adapter, options, &mut written).map_err(&usage)?;
@@ -406,6 +417,7 @@ pub fn resolve(
     let may_extend = has_default_time && !spec.options.auto_time && spec.options.upgrade_from.is_none();
     Ok(TestSpec {
         is_written: request.schedule.is_some(),
+        written_entries,
         late_faults,
         requested: requested.union(spec.requested),
         excluded: request.faults.excluded.union(spec.excluded),
@@ -419,6 +431,23 @@ pub fn resolve(
     })
 }
 
+/// Gives a run with goals its time limit. That must come before the system's defaults, whose time is a length.
+fn resolve_time_limit(options: &mut Options) -> anyhow::Result<()> {
+    if options.until.is_empty() {
+        return Ok(());
+    }
+    ensure!(
+        !options.auto_time,
+        "--until and --time auto both say when the run ends\nhint: leave one out, or give a limit such as --time 30m"
+    );
+    ensure!(
+        options.upgrade_from.is_none(),
+        "--until cannot end an upgrade, which divides the run's time among the nodes\nhint: use --time instead"
+    );
+    options.time.get_or_insert(Goal::TIME_LIMIT);
+    Ok(())
+}
+
 /// Draws the rate and then the mix, whose amount of data depends on it.
 fn draw_load(adapter: &dyn Adapter, options: &mut Options, has_given_rate: bool) {
     if adapter.own_network().is_some() {
@@ -429,7 +458,10 @@ fn draw_load(adapter: &dyn Adapter, options: &mut Options, has_given_rate: bool)
         let may_rise = !system.runs_commands
             && options.settings().workload.as_str() != ordeal_system::external::jobs::WORKLOAD;
         let Settings { rate, time_ms, .. } = options.settings();
-        options.rate = Some(draw::rate(rate, may_rise, &mut rng).min(draw::rate_max(time_ms)));
+        let drawn = draw::rate(rate, may_rise, &mut rng);
+        // A time limit says nothing about the length of the run.
+        options.rate =
+            Some(if options.until.is_empty() { drawn.min(draw::rate_max(time_ms)) } else { drawn });
     }
     if options.mix.is_none()
         && let Some(mut rng) = draw::generator_of(options, Variation::Workload)

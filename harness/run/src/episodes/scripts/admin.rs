@@ -308,6 +308,7 @@ pub fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         start: Instant::now(),
         timeout: CHANGE_TIMEOUT,
         stop: session.stop,
+        cutoff: None,
     };
     let id = cx.next_id().0;
     match changes.run_numbered(kind, id) {

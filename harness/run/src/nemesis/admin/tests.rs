@@ -161,8 +161,17 @@ fn run_after(
     let log = EventLog::create(&path).unwrap();
     let start = Instant::now().checked_sub(time).expect("the machine has been up for a minute");
     let (stop, timeout) = (Latch::new(), Duration::from_secs(1));
-    let changes =
-        Changes { plan, target, events: &log, now_ns: &|| 7, active_faults, start, timeout, stop: &stop };
+    let changes = Changes {
+        plan,
+        target,
+        events: &log,
+        now_ns: &|| 7,
+        active_faults,
+        start,
+        timeout,
+        stop: &stop,
+        cutoff: None,
+    };
     (changes.run(kind), read_events(&path).unwrap())
 }
 

@@ -90,6 +90,7 @@ fn kill_once(part: Part, moment: Moment) -> Vec<Event> {
         start,
         timeout,
         stop: &stop,
+        cutoff: None,
     };
     assert_eq!(changes.run(FaultKind::KillMover).unwrap_or_else(|error| panic!("{error}")), None);
     assert!(target.down.lock().unwrap().is_empty(), "the node was restarted");
