@@ -1,6 +1,6 @@
 //! Collects the assertions of a run's processes while they run, and reports those that failed.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use ordeal_base::latch::Latch;
@@ -8,17 +8,31 @@ use ordeal_base::threads::Lock;
 use ordeal_cluster::observe::Hub;
 use ordeal_history::display::moment;
 use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_results::artifacts::Coverage;
+use ordeal_system::sdk::Collector;
 use ordeal_system::{Assertion, AssertionFailure};
 
-use super::Run;
+use crate::session::Session;
+use crate::state::RunState;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The failures that become findings. The coverage lists all.
 const FINDINGS_MAX: usize = 20;
 
-impl Run<'_> {
+/// Collects the assertions of a run.
+pub(crate) struct AssertionWatch<'a> {
+    session: &'a Session<'a>,
+    coverage: &'a Mutex<Coverage>,
+    collector: &'a OnceLock<Arc<Collector>>,
+}
+
+impl<'a> AssertionWatch<'a> {
+    pub(super) fn of(run: &'a RunState<'a>) -> Self {
+        AssertionWatch { session: &run.session, coverage: &run.coverage, collector: &run.collector }
+    }
+
     /// Runs `body`, which starts and stops the cluster, and gives its hub to the cell.
-    pub(super) fn with_assertions(
+    pub(super) fn during(
         &self,
         body: impl FnOnce(&OnceLock<Arc<Hub>>) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
@@ -44,11 +58,6 @@ impl Run<'_> {
         }
         self.coverage.locked().assertions = assertions;
         result
-    }
-
-    /// Returns whether a command has asked for a time without faults, and that time lasts.
-    pub(super) fn wants_quiet(&self) -> bool {
-        self.collector.get().is_some_and(|it| it.wants_quiet())
     }
 }
 

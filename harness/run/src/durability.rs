@@ -19,7 +19,7 @@ use ordeal_output::checks::Check;
 use ordeal_output::secrets;
 use ordeal_system::external::jobs::effects_dir;
 
-use super::Run;
+use crate::session::Session;
 
 /// The most writes that share one sync, on average, in a system whose disks sync in step with them.
 const WRITES_PER_SYNC_MAX: u64 = 10;
@@ -51,22 +51,20 @@ impl Baseline {
         }
         Baseline { began: SystemTime::now(), syncs: syncs(cluster) }
     }
-}
 
-impl Run<'_> {
     /// Evaluates the check after the final reads, while the nodes still run. `writes` were acknowledged.
-    pub(super) fn check_durability(&self, cluster: &Cluster, baseline: &Baseline, writes: u64) {
+    pub(super) fn check(&self, session: &Session<'_>, cluster: &Cluster, writes: u64) {
         let losses = cluster.disks().power_losses();
         if losses.count == 0 {
             return;
         }
-        let syncs = syncs(cluster).saturating_sub(baseline.syncs);
+        let syncs = syncs(cluster).saturating_sub(self.syncs);
         let acknowledged = format!("{writes} acknowledged writes");
         let miss = |proof: String| {
             let reason = format!("the data lies outside the simulated disk: {proof}; {REMEDY}");
-            self.session.checks().miss(Check::Durability, reason);
+            session.checks().miss(Check::Durability, reason);
         };
-        let stray = cluster.processes().strays().data_file(baseline.began);
+        let stray = cluster.processes().strays().data_file(self.began);
         if let Some(path) = stray {
             miss(format!(
                 "a node read {} after a power loss",
@@ -74,7 +72,7 @@ impl Run<'_> {
             ));
         } else if syncs * WRITES_PER_SYNC_MAX < writes {
             let bytes_min = writes / cluster.nodes().len() as u64;
-            let proof = match file_outside(cluster, &self.session.dir.nodes(), baseline.began, bytes_min) {
+            let proof = match file_outside(cluster, &session.dir.nodes(), self.began, bytes_min) {
                 Some(path) => {
                     Some(format!("a node writes to {}", printable(&secrets::mask(&path.to_string_lossy()))))
                 }
@@ -91,7 +89,7 @@ impl Run<'_> {
         }
         let faults = counted(losses.count, "power fault");
         let evidence = format!("{acknowledged} with {syncs} syncs were checked after {faults}");
-        self.session.checks().hold(Check::Durability, evidence);
+        session.checks().hold(Check::Durability, evidence);
     }
 }
 

@@ -6,7 +6,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::request::AfterFailure;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
 use ordeal_base::threads::{Lock, concurrently};
@@ -23,9 +22,10 @@ use ordeal_system::{ClientSetup, Routing};
 use ordeal_workload::Observers;
 use ordeal_workload::node_writes::NodeWrites;
 
-use super::Run;
 use super::monitor::leaders::Excess;
-use super::recovery::client_setup;
+use super::recovery::{client_setup, stall_limit};
+use crate::request::AfterFailure;
+use crate::state::RunState;
 
 /// The wait in a run that has failed already. It is also the timeout of a probe.
 const SHORT_WAIT: Duration = Duration::from_secs(3);
@@ -44,16 +44,23 @@ struct FaultTimes {
     healed: Instant,
 }
 
-impl Run<'_> {
+/// Inspects a healed cluster.
+pub(crate) struct EndState<'a> {
+    pub run: &'a RunState<'a>,
+    pub cluster: &'a Cluster,
+}
+
+impl EndState<'_> {
     /// `writes` has the writes of the workload.
-    pub(super) fn inspect_end_state(&self, cluster: &Cluster, writes: NodeWrites) -> anyhow::Result<()> {
-        let session = &self.session;
+    pub(super) fn inspect(&self, writes: NodeWrites) -> anyhow::Result<()> {
+        let Self { run, cluster } = *self;
+        let session = &run.session;
         // After an error of the harness, a fault may still be active. In a cluster that is down, no node takes writes.
-        if self.is_abandoned() || session.has_problem(Cause::SetUp) || self.recovery.locked().is_down() {
+        if self.is_abandoned() || session.has_problem(Cause::SetUp) || run.recovery.is_down() {
             return Ok(());
         }
         let faults = FaultTimes::of(&spans(&session.dir.read_events()?), session.origin);
-        let unchecked = self.recovery.locked().unchecked_nodes().to_vec();
+        let unchecked = run.recovery.unchecked_nodes();
         if faults.first.is_some() && !unchecked.is_empty() {
             let reason = format!(
                 "too few operations before the first fault to check the recovery of {}; \
@@ -64,16 +71,16 @@ impl Run<'_> {
         }
         // A node on which the run has given up may still be running.
         let nodes = [cluster.supervisor().expected_nodes(), cluster.supervisor().lost()].concat();
-        let limit = self.wait_limit(cluster);
-        for excess in self.lasting_leaders(cluster, &nodes, &faults, limit) {
+        let limit = self.wait_limit();
+        for excess in self.lasting_leaders(&nodes, &faults, limit) {
             self.report_end_state(
                 self.describe_leaders(excess),
                 "more leaders than before the faults",
                 limit,
             );
         }
-        let limit = self.wait_limit(cluster);
-        if let Some(warning) = self.stopped_writers(cluster, &nodes, &faults, writes, limit) {
+        let limit = self.wait_limit();
+        if let Some(warning) = self.stopped_writers(&nodes, &faults, writes, limit) {
             self.report_end_state(warning, "a node no longer takes writes", limit);
         }
         Ok(())
@@ -82,21 +89,20 @@ impl Run<'_> {
     /// If no probe can write, keeps the clients at work for as long as a node refuses their writes.
     pub(super) fn await_writers(
         &self,
-        cluster: &Cluster,
         clients: &Observers,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<()> {
-        let session = &self.session;
+        let Self { run, cluster } = *self;
+        let session = &run.session;
         let capabilities = session.system.capabilities();
-        if capabilities.takes_probe_writes || !capabilities.recovers || self.workloads[0].builtin().is_none()
-        {
+        if capabilities.takes_probe_writes || !capabilities.recovers || run.workloads[0].builtin().is_none() {
             return Ok(());
         }
         let faults = FaultTimes::of(&spans(&session.dir.read_events()?), session.origin);
         let _wait = cluster.supervisor().waits().begin("each node to take a write again");
         let mut nodes = cluster.supervisor().expected_nodes();
         loop {
-            let limit = self.wait_limit(cluster);
+            let limit = self.wait_limit();
             let writes = clients.node_writes.locked();
             nodes = writes.stopped(&nodes, faults.first);
             nodes.retain(|&node| writes.of(node).is_refusing(faults.healed));
@@ -112,29 +118,30 @@ impl Run<'_> {
     /// Returns whether an interrupt ends these checks. At the end of a night they go on, unless the signal has also
     /// stopped the nodes.
     fn is_abandoned(&self) -> bool {
-        let goes_on =
-            self.after_failure == AfterFailure::Finish && self.session.checks().has_held(Check::Recovery);
-        self.session.interrupt.is_requested() && !goes_on
+        let goes_on = self.run.spec.guidance.after_failure == AfterFailure::Finish
+            && self.run.session.checks().has_held(Check::Recovery);
+        self.run.session.interrupt.is_requested() && !goes_on
     }
 
     /// Returns how long a wrong state may last.
-    fn wait_limit(&self, cluster: &Cluster) -> Duration {
-        let has_failed = self.violation_seen().is_some() || self.session.has_problems();
-        if has_failed && self.after_failure != AfterFailure::Finish {
+    fn wait_limit(&self) -> Duration {
+        let run = self.run;
+        let has_failed = run.monitor.violation_seen().is_some() || run.session.has_problems();
+        if has_failed && run.spec.guidance.after_failure != AfterFailure::Finish {
             SHORT_WAIT
         } else {
-            self.stall_limit(cluster)
+            stall_limit(run, self.cluster)
         }
     }
 
     fn report_end_state(&self, warning: Warning, symptom: &str, limit: Duration) {
         if limit == SHORT_WAIT {
-            self.session.checks().miss(Check::Recovery, warning.sentence());
-            self.session.warn(warning);
+            self.run.session.checks().miss(Check::Recovery, warning.sentence());
+            self.run.session.warn(warning);
             return;
         }
         let problem = Problem::new(ProblemKind::NotRecovered, warning.sentence()).with_symptom(symptom);
-        self.session.report(Problem {
+        self.run.session.report(Problem {
             node: warning.nodes.last().copied(),
             at_ns: Some(warning.at_ns),
             ..problem
@@ -142,21 +149,16 @@ impl Run<'_> {
     }
 
     /// Polls until no group has too many leaders, or until those repeat their claims `limit` after the last fault.
-    fn lasting_leaders(
-        &self,
-        cluster: &Cluster,
-        nodes: &[NodeId],
-        faults: &FaultTimes,
-        limit: Duration,
-    ) -> Vec<Excess> {
+    fn lasting_leaders(&self, nodes: &[NodeId], faults: &FaultTimes, limit: Duration) -> Vec<Excess> {
+        let Self { run, cluster } = *self;
         let Some(first_fault) = faults.first else { return Vec::new() };
-        let first_fault_ns = nanos(first_fault - self.session.origin);
-        let deadline_ns = nanos(faults.healed + limit - self.session.origin).max(self.session.now_ns());
+        let first_fault_ns = nanos(first_fault - run.session.origin);
+        let deadline_ns = nanos(faults.healed + limit - run.session.origin).max(run.session.now_ns());
         let _wait = cluster.supervisor().waits().begin("an old leader to step down");
         let mut polls_left = CLEAN_POLLS_MIN;
         while polls_left > 0 && !self.is_abandoned() {
-            self.poll_status(cluster);
-            let excesses = self.monitor.leader_excesses(nodes, first_fault_ns, self.session.now_ns());
+            run.monitor.poll(&run.session, cluster);
+            let excesses = run.monitor.leader_excesses(nodes, first_fault_ns, run.session.now_ns());
             if excesses.is_empty() {
                 polls_left -= 1;
                 continue;
@@ -172,7 +174,7 @@ impl Run<'_> {
 
     fn describe_leaders(&self, excess: Excess) -> Warning {
         let Excess { group, leaders, since_ns, count_before, .. } = excess;
-        let has_groups = self.spec.settings().groups > 1 || group == 0;
+        let has_groups = self.run.spec.settings().groups > 1 || group == 0;
         let message = format!(
             "{} leaders{} from {} to the end ({}), but {count_before} before the faults",
             leaders.len(),
@@ -185,31 +187,30 @@ impl Run<'_> {
 
     fn stopped_writers(
         &self,
-        cluster: &Cluster,
         nodes: &[NodeId],
         faults: &FaultTimes,
         mut writes: NodeWrites,
         limit: Duration,
     ) -> Option<Warning> {
+        let Self { run, cluster } = *self;
         // With several groups, a node may rightly end up leading none.
-        if self.spec.settings().groups > 1 {
+        if run.spec.settings().groups > 1 {
             return None;
         }
         let mut stopped = writes.stopped(nodes, faults.first);
         // The recovery check has reported a node that is lost, or a cluster that takes no writes. They get no probe.
-        let can_probe =
-            self.session.system.capabilities().takes_probe_writes && !self.recovery.locked().is_down();
+        let can_probe = run.session.system.capabilities().takes_probe_writes && !run.recovery.is_down();
         let mut probed = Vec::new();
         if can_probe && stopped.iter().any(|node| !cluster.supervisor().lost().contains(node)) {
             // A standby may have taken over after the clients' last write.
             probed = cluster.serving_nodes();
             probed.retain(|node| cluster.supervisor().expected_nodes().contains(node));
-            self.probe_writes(cluster, &probed, &mut writes, faults.first, limit);
+            self.probe_writes(&probed, &mut writes, faults.first, limit);
             stopped = writes.stopped(nodes, faults.first);
         }
 
         // Without a probe, the clients must have tried for long enough. A user's workload may run out of valid writes.
-        let is_builtin = self.workloads[0].builtin().is_some();
+        let is_builtin = run.workloads[0].builtin().is_some();
         stopped.retain(|&node| {
             probed.contains(&node) || (is_builtin && writes.of(node).refusal_time(faults.healed) >= limit)
         });
@@ -220,7 +221,7 @@ impl Run<'_> {
         let first = *stopped.first()?;
         let records = stopped.iter().map(|&node| writes.of(node));
         let last_success = records.clone().filter_map(|record| record.last_success).max()?;
-        let since_ns = nanos(last_success - self.session.origin);
+        let since_ns = nanos(last_success - run.session.origin);
         let message = format!(
             "{} completed no write from {} to the end; {} failed, the last with",
             Warning::list(&stopped),
@@ -238,16 +239,16 @@ impl Run<'_> {
     /// Sends writes to `nodes` until none of them counts as stopped, or until they have refused for long enough.
     fn probe_writes(
         &self,
-        cluster: &Cluster,
         nodes: &[NodeId],
         writes: &mut NodeWrites,
         first_fault: Option<Instant>,
         limit: Duration,
     ) {
+        let cluster = self.cluster;
         let _wait = cluster.supervisor().waits().begin("each node to take a write again");
         let mut clients = Vec::new();
         for &node in nodes {
-            let setup = client_setup(cluster, self.spec.settings(), node);
+            let setup = client_setup(cluster, self.run.spec.settings(), node);
             let setup = ClientSetup { deadline: SHORT_WAIT, ..setup };
             // Unlike a pinned client, this one sends nothing until it is used.
             if let Ok(client) = cluster.system().connect(setup, Routing::Replica) {

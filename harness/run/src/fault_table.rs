@@ -10,63 +10,44 @@ use ordeal_results::artifacts::FaultTable;
 use ordeal_results::artifacts::fault_log::VerifiedFault;
 use ordeal_system::NodeRole;
 
-use super::Run;
+use crate::spec::TestSpec;
+use crate::state::RunState;
 
-impl Run<'_> {
-    /// Returns the table so far, without its operations.
-    pub(super) fn fault_table(&self, cluster: &Cluster) -> FaultTable {
-        let mut table = FaultTable::default();
-        // 1. Each kind that the run tries to inject has a cell wherever it can hit.
-        for role in cluster.roles() {
-            for kind in self.intended_kinds(role).iter() {
-                if can_hit(cluster, role, kind) {
-                    table.cell_mut(role, kind.name());
-                }
+/// Returns the table so far, without its operations.
+pub(super) fn fault_table(run: &RunState<'_>, cluster: &Cluster) -> FaultTable {
+    let mut table = FaultTable::default();
+    // 1. Each kind that the run tries to inject has a cell wherever it can hit.
+    for role in cluster.roles() {
+        for kind in intended_kinds(run.spec, role).iter() {
+            if can_hit(cluster, role, kind) {
+                table.cell_mut(role, kind.name());
             }
         }
-        // 2. Each verified fault counts for the roles that it has hit.
-        let traffic = cluster.network().traffic();
-        let permitted: Vec<KindSet> = cluster.roles().iter().map(NodeRole::kinds).collect();
-        for VerifiedFault { number, kind, nodes, links } in self.session.events.verified.locked().iter() {
-            let mut hit = nodes.clone();
-            for link in links {
-                if !traffic.is_known() || traffic.connects(&[link.from], &[link.to]) {
-                    hit.extend([link.from, link.to]);
-                }
-            }
-            // A fault of the clients hits no node, and counts for the first role, which serves them.
-            let is_of_clients = nodes.is_empty() && links.is_empty();
-            for (position, role) in cluster.roles().iter().enumerate() {
-                let is_hit = cluster.roles().len() == 1
-                    || (is_of_clients && position == 0)
-                    || hit.iter().any(|&node| cluster.role_index(node) == position);
-                if is_hit && permitted[position].contains(*kind) {
-                    let cell = table.cell_mut(role, kind.name());
-                    cell.faults += 1;
-                    cell.numbers.push(*number);
-                }
+    }
+    // 2. Each verified fault counts for the roles that it has hit.
+    let traffic = cluster.network().traffic();
+    let permitted: Vec<KindSet> = cluster.roles().iter().map(NodeRole::kinds).collect();
+    for VerifiedFault { number, kind, nodes, links } in run.session.events.verified.locked().iter() {
+        let mut hit = nodes.clone();
+        for link in links {
+            if !traffic.is_known() || traffic.connects(&[link.from], &[link.to]) {
+                hit.extend([link.from, link.to]);
             }
         }
-        table
-    }
-
-    /// Returns the kinds that both the run and a role allow.
-    pub(super) fn kinds_on(&self, role: &NodeRole) -> KindSet {
-        self.spec.kinds.intersection(role.kinds())
-    }
-
-    /// Returns the kinds that the run tries to inject into a role: the standard ones, and those that were named.
-    fn intended_kinds(&self, role: &NodeRole) -> KindSet {
-        let mut intended = KindSet::default();
-        let permitted = role.kinds();
-        for kind in self.spec.kinds.filter(is_standard).union(self.spec.requested).iter() {
-            match kind.graceful_form() {
-                Some(graceful) if permitted.needs_graceful(kind) => intended.insert(graceful),
-                _ => intended.insert(kind),
+        // A fault of the clients hits no node, and counts for the first role, which serves them.
+        let is_of_clients = nodes.is_empty() && links.is_empty();
+        for (position, role) in cluster.roles().iter().enumerate() {
+            let is_hit = cluster.roles().len() == 1
+                || (is_of_clients && position == 0)
+                || hit.iter().any(|&node| cluster.role_index(node) == position);
+            if is_hit && permitted[position].contains(*kind) {
+                let cell = table.cell_mut(role, kind.name());
+                cell.faults += 1;
+                cell.numbers.push(*number);
             }
         }
-        intended.difference(self.spec.excluded)
     }
+    table
 }
 
 /// Returns whether a kind or its graceful form is allowed on a role, and has anything to hit there.
@@ -88,4 +69,17 @@ pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: FaultKind) -> bo
         }
         _ => true,
     }
+}
+
+/// Returns the kinds that the run tries to inject into a role: the standard ones, and those that were named.
+fn intended_kinds(spec: &TestSpec, role: &NodeRole) -> KindSet {
+    let mut intended = KindSet::default();
+    let permitted = role.kinds();
+    for kind in spec.kinds.filter(is_standard).union(spec.requested).iter() {
+        match kind.graceful_form() {
+            Some(graceful) if permitted.needs_graceful(kind) => intended.insert(graceful),
+            _ => intended.insert(kind),
+        }
+    }
+    intended.difference(spec.excluded)
 }

@@ -14,46 +14,52 @@ use ordeal_lab::net::kernel::connections::{ConnectionWatch, Transition};
 use ordeal_plan::FaultKind;
 use ordeal_results::artifacts::{Coverage, Event, EventCount};
 
-use super::Run;
 use super::nemesis::trigger::TRIGGER_NOT_FIRED;
+use crate::fault_table::fault_table;
+use crate::state::RunState;
 
-impl Run<'_> {
+/// Observes the cluster of a run.
+pub(crate) struct Observation<'a> {
+    pub run: &'a RunState<'a>,
+    pub cluster: &'a Cluster,
+    pub lab: LabKind,
+}
+
+impl Observation<'_> {
     /// Runs `drive`, and afterwards stores the events whatever it returned.
-    pub(super) fn observed(
-        &self,
-        cluster: &Cluster,
-        drive: impl FnOnce() -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
+    pub(super) fn during(&self, drive: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let Self { run, cluster, .. } = *self;
         // The name without the version, so that the memory outlasts an upgrade.
-        let name = self.session.system.name();
+        let name = run.session.system.name();
         let name = name.split(" (").next().unwrap_or_default();
-        if let Some(path) = &self.spec.options.memory {
+        if let Some(path) = &run.spec.options.memory {
             cluster.hub().remember(Memories::read(path)?.systems.remove(name).unwrap_or_default());
         }
-        if let Some(model) = self.spec.options.disk_model {
+        if let Some(model) = run.spec.options.disk_model {
             for disk in cluster.disks().all() {
                 disk.set_model(model);
             }
         }
         cluster.hub().forget_writers();
         cluster.network().observe_traffic();
-        let connections = self.watch_connections(cluster)?;
+        let connections = self.watch_connections()?;
         let result = drive();
         drop(connections);
         cluster.network().observe_traffic();
 
         let own = cluster.hub().with_own(|own| own.clone());
         let stored = self
-            .cover(cluster, &own)
-            .and_then(|()| Ok(self.session.dir.write_observations(&cluster.hub().take_journal())?));
-        let remembered = self.spec.options.memory.iter().try_for_each(|path| {
+            .cover(&own)
+            .and_then(|()| Ok(run.session.dir.write_observations(&cluster.hub().take_journal())?));
+        let remembered = run.spec.options.memory.iter().try_for_each(|path| {
             Memories::update(path, |memories| memories.systems.entry(name.to_owned()).or_default().add(&own))
         });
         result.and(stored).and(remembered)
     }
 
-    fn watch_connections(&self, cluster: &Cluster) -> anyhow::Result<Option<ConnectionWatch>> {
-        if self.choice.kind != LabKind::Kernel || cluster.nodes().len() < 2 || self.spec.entries.is_empty() {
+    fn watch_connections(&self) -> anyhow::Result<Option<ConnectionWatch>> {
+        let cluster = self.cluster;
+        if self.lab != LabKind::Kernel || cluster.nodes().len() < 2 || self.run.spec.entries.is_empty() {
             return Ok(None);
         }
         let hub = Arc::clone(cluster.hub());
@@ -63,10 +69,11 @@ impl Run<'_> {
         ConnectionWatch::start(cluster.network().listeners()?, report).map(Some)
     }
 
-    fn cover(&self, cluster: &Cluster, own: &Memory) -> anyhow::Result<()> {
-        let events = self.session.dir.read_events()?;
-        let mut coverage = self.coverage.locked();
-        coverage.by_role = self.fault_table(cluster);
+    fn cover(&self, own: &Memory) -> anyhow::Result<()> {
+        let Self { run, cluster, .. } = *self;
+        let events = run.session.dir.read_events()?;
+        let mut coverage = run.coverage.locked();
+        coverage.by_role = fault_table(run, cluster);
         for (name, class) in own.events.iter().chain(&own.templates) {
             let mut patterns = Pattern::of_class(name);
             patterns.extend(struck_unsynced(&patterns, class));
@@ -85,7 +92,7 @@ impl Run<'_> {
         }
         self.note_missed_faults(&events, &mut coverage);
         for node in cluster.nodes().iter().filter(|&&node| cluster.supervisor().has_outlasted_grace(node)) {
-            self.session.screen.say(&format!(
+            run.session.screen.say(&format!(
                 "note: {node} did not exit within its grace period, and was killed; \
                  see `stop_signal` and `stop_grace_period`"
             ));
@@ -97,7 +104,7 @@ impl Run<'_> {
             .any(|disk| disk.misses_syncs())
             .then_some("sync and syncfs on this machine");
         for call in refused.into_iter().chain(missed) {
-            self.session.screen.say(&format!(
+            run.session.screen.say(&format!(
                 "note: the simulated disk does not support {call}; a failure may be due to that"
             ));
         }
@@ -115,17 +122,17 @@ impl Run<'_> {
     fn note_missed_faults(&self, events: &[Event], coverage: &mut Coverage) {
         for event in events {
             let Event::FaultMissed { fault: number, reason, .. } = event else { continue };
-            let Some(entry) = self.spec.entries.get(*number) else { continue };
+            let Some(entry) = self.run.spec.entries.get(*number) else { continue };
             let Some(fault) = entry.fault() else { continue };
             if let Some(trigger) = &entry.trigger
                 && reason == TRIGGER_NOT_FIRED
             {
                 coverage.unfired_triggers.push(trigger.to_string().trim_end_matches(':').to_owned());
-            } else if self.spec.is_written {
+            } else if self.run.spec.is_written {
                 coverage.skipped_faults.push(format!("{fault} ({reason})"));
             }
         }
-        for fault in &self.spec.late_faults {
+        for fault in &self.run.spec.late_faults {
             coverage.skipped_faults.push(format!("{fault} (it starts after --time)"));
         }
     }

@@ -1,157 +1,192 @@
-//! Drives a session from a plan: workload and faults, then healing, recovery and final reads.
+//! Takes a session through the phases of a plan: workload and faults, then healing, recovery and final reads. This module
+//! has their order, and leaves each to its own part.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::sync::Arc;
 
+use anyhow::Context;
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::millis;
-use ordeal_cluster::{Cluster, NodeState};
+use ordeal_cluster::Cluster;
 use ordeal_history::Recorder;
-use ordeal_history::display::counted;
+use ordeal_lab::Choice;
 use ordeal_lab::disk::Disks;
+use ordeal_lab::machine::Outside;
 use ordeal_output::checks::Check;
 use ordeal_output::exit::Cause;
+use ordeal_output::interrupt::Interrupt;
 use ordeal_output::problem::{Problem, ProblemKind};
-use ordeal_plan::seconds;
-use ordeal_results::artifacts::{Event, spans};
-use ordeal_results::verdict::RunStats;
-use ordeal_system::NodeView;
+use ordeal_output::progress::Screen;
+use ordeal_plan::Settings;
+use ordeal_results::verdict::{RunFacts, RunStats};
+use ordeal_system::{Capabilities, System};
 use ordeal_workload::node_writes::NodeWrites;
-use ordeal_workload::registry::Entry;
-use ordeal_workload::{Clients, Load, Part, Stopped, Tally};
+use ordeal_workload::registry::{self, Entry};
+use ordeal_workload::{Clients, Load, Part};
 
-use super::Run;
-use super::audit::Audit;
-use super::durability::Baseline;
-use super::monitor::invariants::have_converged;
-use super::nemesis::admin::Pending;
-use super::nemesis::schedule::heal;
-use super::request::AfterFailure;
-use super::transport::Start;
+use crate::assertions::AssertionWatch;
+use crate::audit::{Audit, Confirmation};
+use crate::confined::{self, confine};
+use crate::durability::Baseline;
+use crate::end_state::EndState;
+use crate::healing::{Healing, down_for_good};
+use crate::introduction::introduce;
+use crate::jobs::JobWaits;
+use crate::keep_up::{Finished, KeepUp};
+use crate::monitor::interim::InterimChecker;
+use crate::monitor::online::{Freezer, OnlineChecker};
+use crate::monitor::snapshots_installed;
+use crate::nemesis::FaultDriver;
+use crate::nemesis::admin::Pending;
+use crate::observation::Observation;
+use crate::record::Record;
+use crate::recovery::{self, must_serve, supervise};
+use crate::session::Session;
+use crate::spec::{Target, TestSpec};
+use crate::state::RunState;
+use crate::states::RareStates;
+use crate::transport::{Start, Transport};
+use crate::{episodes, expected};
 
-/// How long a run that was interrupted waits for its cluster to recover.
-const INTERRUPTED_WAIT: Duration = Duration::from_secs(10);
-/// With `--time auto` or goals, episodes wait as in a run of this length: up to a minute for the first failover.
-const AUTO_TIME_SCALE: Duration = Duration::from_secs(180);
-/// A run of the default length may take this many times as long.
-const EXTENSION_FACTOR: u32 = 3;
-/// How long idle replicas may take to catch up: 40 heartbeats, each of which carries the commit index.
-const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(2);
-/// The interval at which the nodes are polled.
-const TICK: Duration = Duration::from_millis(100);
-/// Ticks between status requests.
-const TICKS_PER_VIEW: u32 = 5;
-/// How long the final reads may go unanswered in a cluster that is not known to serve.
-const UNRECOVERED_SILENCE_MAX: Duration = Duration::from_secs(4);
-/// The pause between probes.
-const PROBE_PAUSE: Duration = Duration::from_millis(20);
+/// The driver of a session that follows a plan.
+struct Run<'a> {
+    state: RunState<'a>,
+    transport: Box<dyn Transport>,
+    choice: Choice,
+    /// Present if its programs are confined.
+    outside: Option<Outside>,
+}
+
+/// Runs a test in this process. With `cluster_dir`, a cluster that fails stays up, and has its files there.
+pub(crate) fn execute(
+    spec: &TestSpec,
+    choice: Choice,
+    screen: &Screen,
+    cluster_dir: Option<&Path>,
+) -> anyhow::Result<Finished> {
+    let TestSpec { settings, options, environment, checks, .. } = spec;
+    let outside = (options.confined == Some(true)).then(Outside::default);
+    let Target { system, transport } = confine(outside.as_ref(), None, || spec.adapter.open(spec))?;
+    check_changes(settings, system.as_ref())?;
+    let capabilities = system.capabilities();
+    episodes::validate(&spec.entries, settings, spec.kinds, &capabilities)?;
+    let workload = registry::find(settings.workload.as_str(), &capabilities)?;
+    let workloads = [vec![workload.clone()], workload.companions(&capabilities.features)].concat();
+    let stop = Arc::new(Latch::new());
+    let interrupt = Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?;
+    let mut session =
+        Session::create(&environment.store, spec.plan(), &workloads, system, screen, &interrupt, &stop)?;
+    session.has_stalls = options.has_stalls();
+    session.keep_up = cluster_dir.map(|dir| KeepUp::begin(&session.dir, dir, &checks.budget)).transpose()?;
+    session.dir.write_requirements(&checks.require)?;
+    let conditions = introduce(&session, spec, &*transport, &choice, &capabilities.roles);
+    let state = RunState::new(session, spec, workloads, &capabilities, choice.kind, conditions)?;
+    let run = Run { state, transport, choice, outside };
+    Record { run: &run.state }.write_planned()?;
+    let mut stats = RunStats::default();
+    run.state.session.report_error(run.confined(|| run.perform(&mut stats)));
+    let finished = run.conclude(stats, &capabilities)?;
+    screen.clear();
+    Ok(finished)
+}
 
 impl Run<'_> {
     /// Starts the cluster, runs clients and faults, heals, reads every key, and stops.
-    pub(super) fn perform(&self, stats: &mut RunStats) -> anyhow::Result<()> {
-        self.session.checks().expect(Check::FinalReads);
-        if self.session.system.capabilities().recovers {
-            self.session.checks().expect(Check::Recovery);
+    fn perform(&self, stats: &mut RunStats) -> anyhow::Result<()> {
+        let run = &self.state;
+        let RunState { session, spec, .. } = run;
+        session.checks().expect(Check::FinalReads);
+        if session.system.capabilities().recovers {
+            session.checks().expect(Check::Recovery);
         }
-        let open = || self.transport.open(self.spec, &self.session, &self.choice);
-        let lab = self.session.screen.waits.during("the network", open)?;
-        let nodes = self.spec.adapter.nodes(self.spec.settings())?;
-        let is_audited = self.audit.as_ref().is_some_and(Audit::needs_disks);
-        let disks = if is_audited { Disks::Forgetting } else { self.spec.disks() };
+        let open = || self.transport.open(spec, session, &self.choice);
+        let lab = session.screen.waits.during("the network", open)?;
+        let nodes = spec.adapter.nodes(spec.settings())?;
+        let is_audited = run.audit.as_ref().is_some_and(Audit::needs_disks);
+        let disks = if is_audited { Disks::Forgetting } else { spec.disks() };
+        let confirmation = Confirmation { run };
         let mut remains = None;
-        let result = self.with_assertions(|hub| {
-            self.session.with_cluster((nodes, disks, self.spec.options.speed()), lab, |cluster| {
+        let result = AssertionWatch::of(run).during(|hub| {
+            session.with_cluster((nodes, disks, spec.options.speed()), lab, |cluster| {
                 hub.get_or_init(|| Arc::clone(cluster.hub()));
-                let result = self.observed(cluster, || self.drive(cluster, stats));
-                remains = self.end_audit(cluster);
+                let observation = Observation { run, cluster, lab: self.choice.kind };
+                let result = observation.during(|| self.drive(cluster, stats));
+                remains = confirmation.prepare(cluster, self.outside.clone());
                 if cluster.disks().power_losses().count > 0 {
-                    self.session.checks().expect(Check::Durability);
+                    session.checks().expect(Check::Durability);
                 }
-                self.coverage.locked().snapshots_installed =
-                    super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
-                self.coverage.locked().lost_nodes =
+                run.coverage.locked().snapshots_installed =
+                    snapshots_installed(cluster, &cluster.all_nodes());
+                run.coverage.locked().lost_nodes =
                     cluster.supervisor().lost().iter().map(ToString::to_string).collect();
-                for violation in self.monitor.violations() {
-                    self.session.report(Problem::new(ProblemKind::Invariant, violation));
+                for violation in run.monitor.violations() {
+                    session.report(Problem::new(ProblemKind::Invariant, violation));
                 }
                 result
             })
         });
-        let covered = self.transport.cover(&self.session, &mut self.coverage.locked());
-        result.and(covered).and(self.transport.close(&self.session))?;
-        remains.map_or(Ok(()), |remains| self.confirm_audit(&remains))
+        let covered = self.transport.cover(session, &mut run.coverage.locked());
+        result.and(covered).and(self.transport.close(session))?;
+        remains.map_or(Ok(()), |remains| confirmation.confirm(&remains))
     }
 
-    /// Final reads of an untouched cluster would pass, so a run that tested nothing must not be called valid.
-    pub(super) fn require_progress(
-        &self,
-        (completed, failed, unknown): (u64, u64, u64),
-    ) -> anyhow::Result<()> {
-        let session = &self.session;
-        if session.has_problems() || session.interrupt.is_requested() {
-            return Ok(());
+    /// Stores what the run has done, and has its history checked.
+    fn conclude(&self, stats: RunStats, capabilities: &Capabilities) -> anyhow::Result<Finished> {
+        let run = &self.state;
+        let RunState { session, spec, .. } = run;
+        if let Some(warning) = self.outside.as_ref().and_then(confined::warning) {
+            session.warn(warning);
         }
-        let is_effect = |event: &Event| matches!(event, Event::FaultBegan { .. } | Event::Stopped { .. });
-        let sent = completed + failed + unknown;
-        if is_starved(completed, sent, self.spec.options.is_aimed()) {
-            let text = format!("only {completed} of {sent} operations completed; try a longer --op-timeout");
-            session.report_missed(Check::History, text);
-        } else if ordeal_plan::has_episodes(&self.spec.entries)
-            && !session.dir.read_events()?.iter().any(is_effect)
-        {
-            let text = "no episode could inject a fault; check the leader probe, or try a longer --time";
-            session.report_missed(Check::Faults, text);
+        expected::report_missed_goals(run);
+        let record = Record { run };
+        let executed = record.executed_entries();
+        let expected = expected::coverage(run, executed.as_ref().unwrap_or(&spec.entries), capabilities);
+        session.report_error(executed.and_then(|entries| record.write_executed(entries)).map_err(Into::into));
+        session.report_error(RareStates { run }.count());
+        for fault in &*session.events.verified.locked() {
+            *run.coverage.locked().faults.entry(fault.kind.name().to_owned()).or_default() += 1;
         }
-        Ok(())
-    }
-
-    pub(super) fn time(&self) -> Duration {
-        Duration::from_millis(self.spec.settings().time_ms)
-    }
-
-    /// Returns the time to which the run may be extended.
-    pub(super) fn time_limit(&self) -> Duration {
-        self.time() * if self.spec.may_extend { EXTENSION_FACTOR } else { 1 }
-    }
-
-    /// Returns the time of which episodes take their shares.
-    pub(super) fn time_scale(&self) -> Duration {
-        if self.spec.options.auto_time {
-            AUTO_TIME_SCALE
-        } else if self.goals.is_some() {
-            self.time().min(AUTO_TIME_SCALE)
-        } else {
-            self.time()
+        let faults = session.events.verified.locked().len();
+        if faults > 0 {
+            session.checks().hold(Check::Faults, format!("{faults} verified"));
+        }
+        let facts = RunFacts {
+            lab: Some(self.choice.kind),
+            lab_reason: self.choice.why.clone(),
+            require_ops: spec.checks.require_ops,
+            stats,
+            ..RunFacts::default()
+        };
+        let coverage = Some((run.coverage.locked().clone(), expected));
+        let conclude = || self.confined(|| session.conclude(facts, coverage, &spec.checks.budget));
+        match &session.keep_up {
+            Some(keep_up) => keep_up.finish(session, conclude),
+            None => Ok(Finished { result: conclude()?, kept: None }),
         }
     }
 
-    /// Reports missed goals, unless a failure or an interrupt explains them. This comes last, because a run with a problem
-    /// skips some checks.
-    pub(super) fn report_missed_goals(&self) {
-        let session = &self.session;
-        let is_explained =
-            session.has_problems() || session.interrupt.is_requested() || self.violation_seen().is_some();
-        if !is_explained
-            && let Some(problem) = self.goals.as_ref().and_then(|goals| goals.shortfall(self.time()))
-        {
-            session.report(problem);
-        }
+    fn confined<T: Send>(&self, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
+        confine(self.outside.as_ref(), Some(self.state.session.dir.path()), work)
     }
 
     fn drive(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
-        let is_interrupted = || self.session.interrupt.is_requested();
-        self.coverage.locked().roles_without_client_port = cluster.supervisor().roles_without_client_port();
-        let mut result = self.recovery(cluster, None, &is_interrupted).take_baseline();
+        let run = &self.state;
+        let is_interrupted = || run.session.interrupt.is_requested();
+        run.coverage.locked().roles_without_client_port = cluster.supervisor().roles_without_client_port();
+        let mut result = recovery::Check::begin(run, cluster, None, &is_interrupted).take_baseline();
         if result.is_ok() && !is_interrupted() {
             let mut writes = NodeWrites::default();
-            let test = || self.with_effects(|| self.clients_and_faults(cluster, stats, &mut writes));
-            result = self.with_interim_checks(test).and_then(|()| self.inspect_end_state(cluster, writes));
+            let mut phases = || self.clients_and_faults(cluster, stats, &mut writes);
+            let test = || match &run.jobs {
+                Some(jobs) => jobs.collect_during(phases),
+                None => phases(),
+            };
+            result =
+                InterimChecker { run }.during(test).and_then(|()| EndState { run, cluster }.inspect(writes));
         }
         // A server may not shut down while the probes are connected.
-        *self.recovery.locked() = Default::default();
+        run.recovery.reset();
         result
     }
 
@@ -161,7 +196,9 @@ impl Run<'_> {
         stats: &mut RunStats,
         writes: &mut NodeWrites,
     ) -> anyhow::Result<()> {
-        let (session, capabilities) = (&self.session, self.session.system.capabilities());
+        let run = &self.state;
+        let (session, capabilities) = (&run.session, run.session.system.capabilities());
+        let healing = Healing { run, cluster };
         let probes = capabilities.takes_probe_writes;
         // A signal to the harness may have stopped the nodes too, and they will not return.
         let is_over = || {
@@ -172,7 +209,7 @@ impl Run<'_> {
         // An operation or a command that the run waits for may need a node that has exited.
         let restart_exited = || {
             if cluster.supervisor().has_permitted_exit() {
-                self.supervise(cluster, false);
+                supervise(session, cluster, false);
             }
         };
         let supervise_until_over = || {
@@ -180,10 +217,10 @@ impl Run<'_> {
             is_over()
         };
         // Created before the first operation, because it must see every write.
-        let checker = self.online_checker();
+        let checker = OnlineChecker::of_run(run);
         let wait = cluster.supervisor().waits().begin("the clients to start");
         let parts = self.parts(cluster)?;
-        self.poll_status(cluster);
+        run.monitor.poll(session, cluster);
         let start = |part, is_aimed| {
             let start =
                 Start { session, cluster, is_aimed, give_up: &is_over, restart_exited: &restart_exited };
@@ -192,7 +229,7 @@ impl Run<'_> {
         let baseline = Baseline::take(cluster, &session.dir.nodes());
         let load = Box::new(Load::start(parts, &start)?);
         drop(wait);
-        let watched = self.with_online_checker(cluster, checker, || self.under_load(cluster, &load));
+        let watched = Freezer { run, cluster }.during(checker, || self.under_load(cluster, &load));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
         let node_writes = Arc::clone(&load.observers().node_writes);
@@ -203,12 +240,12 @@ impl Run<'_> {
             .during("the last operations to end", || load.stop(&supervise_until_over));
         *writes = std::mem::take(&mut node_writes.locked());
         // Commands may still be running, and their checker asks for progress itself.
-        let needs_progress = (probes || self.spec.options.is_aimed()) && !capabilities.runs_commands;
+        let needs_progress = (probes || run.spec.options.is_aimed()) && !capabilities.runs_commands;
         let has_error = stopped.is_err() || !matches!(watched, Ok(Ok(_))) || session.check_clients().is_err();
         if needs_progress && !has_error {
-            session.report_error(self.require_progress(tally.counts()));
+            session.report_error(expected::require_progress(run, tally.counts()));
         }
-        self.heal(cluster)?;
+        healing.heal()?;
         let (stopped, pending) = (stopped?, watched??);
         session.check_clients()?;
         // A fault that could not be undone would fail commands that rely on a healthy cluster.
@@ -217,19 +254,19 @@ impl Run<'_> {
         }
         if !stopped.has_final_reads() {
             if capabilities.recovers && !session.checks().has_held(Check::Recovery) {
-                self.await_recovery(cluster, pending, stats, &supervise_until_over)?;
+                healing.await_recovery(pending, stats, &supervise_until_over)?;
             }
             if !is_over() && !session.interrupt.is_requested() {
                 session.checks().hold(Check::FinalReads, "the workload has none, and ran to its end");
-                self.check_durability(cluster, &baseline, acknowledged);
+                baseline.check(session, cluster, acknowledged);
             }
             return Ok(());
         }
-        let is_serving = self.await_recovery(cluster, pending, stats, &supervise_until_over)?;
-        let was_cut_short = self.recovery.locked().was_cut_short();
+        let is_serving = healing.await_recovery(pending, stats, &supervise_until_over)?;
+        let was_cut_short = run.recovery.was_cut_short();
         if !is_serving {
             if was_cut_short && !is_over() {
-                stats.keys_unread = self.read_unrecovered(cluster, stopped, &tally, &supervise_until_over)?;
+                stats.keys_unread = healing.read_unrecovered(stopped, &tally, &supervise_until_over)?;
             }
             return Ok(());
         }
@@ -240,49 +277,27 @@ impl Run<'_> {
             .supervisor()
             .waits()
             .during("the final reads", || stopped.finish(&down_for_good(cluster), &supervise_until_over))?;
-        if !self.await_jobs(cluster, &is_over)? || is_over() {
+        let jobs = JobWaits { run, cluster };
+        if !jobs.await_rest(&is_over)? || is_over() {
             return Ok(());
         }
         if stats.keys_unread == 0 && !session.interrupt.is_requested() {
             let reads = tally.counts().0 - completed_before;
             session.checks().hold(Check::FinalReads, format!("{reads} answered after the last fault"));
-            self.check_durability(cluster, &baseline, acknowledged);
+            baseline.check(session, cluster, acknowledged);
         }
-        if stats.keys_unread > 0 && self.must_serve(cluster) && !was_cut_short {
+        if stats.keys_unread > 0 && must_serve(cluster) && !was_cut_short {
             let unread = stats.keys_unread;
             session.report_unavailable(format!("{unread} keys could not be read at the end"));
         }
-        self.compare_replicas(cluster);
+        run.monitor.compare_replicas(session, cluster);
         Ok(())
-    }
-
-    /// Makes the final reads although the cluster takes no writes, for as long as it answers them. They show whether a
-    /// violation has cost data. Returns the number of keys that were not read.
-    fn read_unrecovered(
-        &self,
-        cluster: &Cluster,
-        clients: Box<dyn Stopped>,
-        tally: &Tally,
-        is_over: &(dyn Fn() -> bool + Sync),
-    ) -> anyhow::Result<usize> {
-        self.session.phase("final reads")?;
-        let last_answer = Mutex::new((tally.counts().0, Instant::now()));
-        let give_up = || {
-            let (completed, since) = &mut *last_answer.locked();
-            if std::mem::replace(completed, tally.counts().0) != *completed {
-                *since = Instant::now();
-            }
-            since.elapsed() >= UNRECOVERED_SILENCE_MAX
-        };
-        cluster
-            .supervisor()
-            .waits()
-            .during("the final reads", || clients.finish(&down_for_good(cluster), &|| give_up() || is_over()))
     }
 
     /// Starts the run's clock once the clients work, and injects the faults. Returns a change that is still to be undone.
     fn under_load(&self, cluster: &Cluster, load: &Load) -> anyhow::Result<Option<Pending>> {
-        let (session, clients) = (&self.session, load.observers());
+        let run = &self.state;
+        let (session, clients) = (&run.session, load.observers());
         // After an error of the harness, faults may still be active.
         let give_up = || {
             session.interrupt.is_requested()
@@ -290,222 +305,55 @@ impl Run<'_> {
                 || session.check_clients().is_err()
                 || session.has_problem(Cause::SetUp)
         };
-        self.recovery(cluster, Some(clients), &give_up).sample_clients();
-        self.await_first_job(cluster, &give_up)?;
+        recovery::Check::begin(run, cluster, Some(clients), &give_up).sample_clients();
+        JobWaits { run, cluster }.await_first(&give_up)?;
         clients.service.reset_outages();
         session.phase("clients")?;
-        self.audit.iter().for_each(|audit| audit.begin(cluster, clients));
-        let pending = self.with_stalls(cluster, || self.faults_until_over(cluster, load))?;
-        let mut check = self.recovery(cluster, Some(clients), &give_up).after(self.longest_fault()?);
+        if let Some(audit) = &run.audit {
+            audit.begin(cluster, clients);
+        }
+        let pending = FaultDriver { run, cluster }.run_until_over(load)?;
+        let mut check =
+            recovery::Check::begin(run, cluster, Some(clients), &give_up).after(run.session.longest_fault()?);
         if check.needs_clients() && pending.is_none() && check.require(true) {
-            self.note_recovery(cluster);
+            Healing { run, cluster }.note_recovery();
         }
         drop(check);
-        self.await_writers(cluster, clients, &give_up)?;
+        EndState { run, cluster }.await_writers(clients, &give_up)?;
         let [reads, writes] = clients.service.longest_outages().map(|time| time.map(millis));
-        let mut coverage = self.coverage.locked();
+        let mut coverage = run.coverage.locked();
         (coverage.read_outage_ms, coverage.write_outage_ms) = (reads, writes);
         Ok(pending)
     }
 
-    /// Checks the recovery of the healed cluster, and returns whether it serves.
-    fn await_recovery(
-        &self,
-        cluster: &Cluster,
-        pending: Option<Pending>,
-        stats: &mut RunStats,
-        is_over: &dyn Fn() -> bool,
-    ) -> anyhow::Result<bool> {
-        let (session, since) = (&self.session, Instant::now());
-        // A night decides itself how long a run may take after the end of its budget.
-        let wait = if self.after_failure == AfterFailure::Finish { Duration::MAX } else { INTERRUPTED_WAIT };
-        let give_up = || is_over() || (session.interrupt.is_requested() && since.elapsed() > wait);
-        let mut check = self.recovery(cluster, None, &give_up).after(self.longest_fault()?);
-        if !check.require(false) {
-            return Ok(false);
-        }
-        if session.system.capabilities().takes_probe_writes {
-            let took_ms = millis(since.elapsed());
-            stats.recovery_ms = Some(took_ms);
-            session.events.write(&Event::Recovered { at_ns: session.now_ns(), took_ms })?;
-        } else {
-            self.pause_for_recovery(cluster, is_over);
-        }
-        // A node that is no member need not catch up.
-        let is_whole = cluster
-            .supervisor()
-            .waits()
-            .during("the last admin action", || self.restore_members(cluster, pending))?;
-        // Nor is anything known about a cluster that has broken an invariant, or that could not be healed.
-        let is_sound = self.monitor.violations().is_empty() && !session.has_problem(Cause::SetUp);
-        if is_whole && is_sound && check.require(true) {
-            self.note_recovery(cluster);
-        }
-        Ok(true)
-    }
-
-    /// Records that the check after the last fault has ended. It has reported each node that is stuck.
-    fn note_recovery(&self, cluster: &Cluster) {
-        let session = &self.session;
-        if !session.system.capabilities().recovers {
-            return;
-        }
-        if let Some(node) = cluster.supervisor().lost().first() {
-            session.checks().miss(Check::Recovery, format!("the run gave up on {node}"));
-        }
-        let nodes = counted(cluster.supervisor().expected_nodes().len(), "node");
-        session.checks().hold(Check::Recovery, format!("{nodes} working as before the faults"));
-    }
-
-    pub(super) fn longest_fault(&self) -> anyhow::Result<Duration> {
-        let spans = spans(&self.session.dir.read_events()?);
-        let lengths = spans.iter().filter_map(|span| span.undone_ns()?.checked_sub(span.applied_ns()));
-        Ok(Duration::from_nanos(lengths.max().unwrap_or(0)))
-    }
-
     /// Creates the generators. A workload that runs beside the first gets a few clients and its own history.
     fn parts(&self, cluster: &Cluster) -> anyhow::Result<Vec<Part>> {
-        let session = &self.session;
+        let run = &self.state;
+        let session = &run.session;
         let part = |(at, entry): (usize, &Entry)| {
-            let (mut settings, mut recorder) = (self.spec.settings().clone(), Arc::clone(&session.recorder));
+            let (mut settings, mut recorder) = (run.spec.settings().clone(), Arc::clone(&session.recorder));
             if at > 0 {
                 let path = session.dir.companion_history(entry.workload().name());
                 settings = Part::companion_settings(&settings);
                 recorder = Arc::new(Recorder::create_empty(&path, session.origin)?);
             }
             let files = (recorder, &*session.dir.nodes());
-            let setup = (&settings, &self.spec.options);
+            let setup = (&settings, &run.spec.options);
             Part::new(entry.clone(), setup, &session.system, cluster.members(), files)
         };
-        self.workloads.iter().enumerate().map(part).collect()
-    }
-
-    /// Gives a system whose recovery cannot be probed the time that it has declared.
-    fn pause_for_recovery(&self, cluster: &Cluster, is_over: &dyn Fn() -> bool) {
-        let until = Instant::now() + self.session.system.capabilities().recovery_time;
-        while Instant::now() < until && !is_over() && !self.session.report_crashes(cluster) {
-            self.session.screen.progress(|| "waiting for recovery before the final reads".to_owned());
-            std::thread::sleep(PROBE_PAUSE);
-        }
-    }
-
-    /// Undoes every fault that is still active.
-    pub(super) fn heal(&self, cluster: &Cluster) -> anyhow::Result<()> {
-        self.session.phase("heal")?;
-        let _wait = cluster.supervisor().waits().begin("the faults to be healed");
-        cluster.disks().clear_faults();
-        let (since, now_ns) = (Instant::now(), || self.session.now_ns());
-        for error in
-            heal(cluster, &self.session.events, &now_ns, &|it| cluster.supervisor().excuses(it, since))?
-        {
-            self.session.report(Problem::of(error.cause, format!("could not be undone: {}", error.reason)));
-        }
-        Ok(())
-    }
-
-    /// Fetches the status of each node and passes it to the invariant monitor.
-    pub(super) fn poll_status(&self, cluster: &Cluster) -> BTreeMap<NodeId, NodeView> {
-        let views = cluster.membership().views();
-        views.values().for_each(|view| self.monitor.observe(&self.session, view));
-        views
-    }
-
-    /// Polls until all replicas can be compared. One that still lags afterwards is slow, not incorrect.
-    fn compare_replicas(&self, cluster: &Cluster) {
-        let since = Instant::now();
-        loop {
-            let views = self.poll_status(cluster);
-            // A system need not report any status.
-            let is_done = views.is_empty() || have_converged(&views, &cluster.supervisor().expected_nodes());
-            if is_done || since.elapsed() >= CONVERGENCE_TIME_MAX {
-                return;
-            }
-            std::thread::sleep(PROBE_PAUSE);
-        }
-    }
-
-    /// Waits until the time and the faults are over, or until the loss of a quorum, an error or an interrupt ends
-    /// the run early.
-    pub(super) fn watch(
-        &self,
-        cluster: &Cluster,
-        clients: &dyn Clients,
-        start: Instant,
-        faults_over: &Latch,
-    ) -> anyhow::Result<()> {
-        for tick in 0u32.. {
-            let stopped = self.session.stop.wait(TICK);
-            if stopped && self.session.interrupt.is_requested() {
-                self.session.events.write(&Event::Interrupted { at_ns: self.session.now_ns() })?;
-            }
-            // A late schedule runs to its end, with the clients still active.
-            let are_faults_over = faults_over.is_set();
-            let mut may_end = self.spec.options.auto_time || start.elapsed() >= self.time();
-            if let Some(goals) = &self.goals {
-                goals.update(clients.tally(), &self.session.events);
-                may_end |= goals.is_settled(start.elapsed());
-            }
-            if stopped || (may_end && are_faults_over) {
-                return Ok(());
-            }
-            if !self.supervise(cluster, false) || clients.failed() || self.session.check_clients().is_err() {
-                return Ok(());
-            }
-            if tick % TICKS_PER_VIEW == 0 {
-                // A long wait for recovery does not count the time in which load keeps the nodes from a processor.
-                clients.trickle_companions(self.waiting_for.locked().is_some());
-                self.poll_status(cluster);
-                self.audit.iter().for_each(|audit| audit.calibrate(cluster));
-            }
-            self.session
-                .screen
-                .progress(|| self.noting_violation(self.progress_line(start.elapsed(), clients)));
-        }
-        Ok(())
-    }
-
-    fn progress_line(&self, elapsed: Duration, clients: &dyn Clients) -> String {
-        let (ok, failed, unknown) = clients.tally().counts();
-        let is_over = elapsed > self.time();
-        let is_extended = self.spec.may_extend && is_over;
-        let (elapsed, time) = (seconds(millis(elapsed) / 100 * 100), seconds(millis(self.time())));
-        let position = match self.spec.options.auto_time {
-            true => {
-                let (done, all) = (self.coverage.locked().episodes.len(), self.session.plan.entries.len());
-                format!("{elapsed}, episode {} of {all}", all.min(done + 1))
-            }
-            false if let Some(goals) = &self.goals => format!("{elapsed}, {}", goals.describe()),
-            false if is_extended => format!("{elapsed} of at most {}", seconds(millis(self.time_limit()))),
-            false if is_over => format!("{elapsed}, finishing after {time}"),
-            false => format!("{elapsed} of {time}"),
-        };
-        let counts = || format!("{ok} operations completed, {failed} failed, {unknown} unknown");
-        format!("{position}: {}", self.waiting_for.locked().clone().unwrap_or_else(counts))
+        run.workloads.iter().enumerate().map(part).collect()
     }
 }
 
-/// Returns the lost nodes that have no process. One that is only stuck may still answer, and wrongly.
-fn down_for_good(cluster: &Cluster) -> Vec<NodeId> {
-    let mut lost = cluster.supervisor().lost();
-    lost.retain(|&node| {
-        matches!(cluster.processes().state(node), NodeState::Down | NodeState::Crashed { .. })
-    });
-    lost
-}
-
-/// Episodes keep the cluster serving most of the time, so under 2% of completions means that it never worked.
-/// A timed schedule may keep it down on purpose.
-fn is_starved(completed: u64, sent: u64, is_aimed: bool) -> bool {
-    completed == 0 || (is_aimed && completed * 50 < sent)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_run_needs_some_completions() {
-        assert!(is_starved(0, 1_284, false) && is_starved(18, 1_940, true));
-        assert!(!is_starved(18, 1_940, false) && !is_starved(200, 1_940, true));
+/// Refuses admin faults if the system under test has no admin API.
+fn check_changes(settings: &Settings, system: &dyn System) -> anyhow::Result<()> {
+    let change = settings.faults.iter().find(|kind| kind.is_change());
+    match (change, system.admin()) {
+        (Some(kind), None) => anyhow::bail!(
+            "fault `{kind}` is unavailable: {} has no API for membership changes or leadership transfer\n\
+             hint: leave `{kind}` out of --faults",
+            system.name()
+        ),
+        (Some(_), Some(_)) | (None, _) => Ok(()),
     }
 }

@@ -27,7 +27,7 @@ use ordeal_plan::{FaultKind, NodeNames, Plan};
 use ordeal_report as report;
 use ordeal_report::quick_unknowns::name_unrecognized_error;
 use ordeal_results::artifacts::{
-    Coverage, Event, EventLog, RunDir, RunResult, Store, Warning, named_problem, withheld,
+    Coverage, Event, EventLog, RunDir, RunResult, Store, Warning, named_problem, spans, withheld,
 };
 use ordeal_results::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
 use ordeal_results::verdict::{RunFacts, conclude, histories, speed};
@@ -265,6 +265,13 @@ impl<'a> Session<'a> {
 
     pub fn now_ns(&self) -> u64 {
         nanos(self.origin.elapsed())
+    }
+
+    /// Returns the length of the longest fault that has ended.
+    pub(crate) fn longest_fault(&self) -> anyhow::Result<Duration> {
+        let spans = spans(&self.dir.read_events()?);
+        let lengths = spans.iter().filter_map(|span| span.undone_ns()?.checked_sub(span.applied_ns()));
+        Ok(Duration::from_nanos(lengths.max().unwrap_or(0)))
     }
 
     pub fn phase(&self, phase: &str) -> anyhow::Result<()> {

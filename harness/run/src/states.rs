@@ -9,18 +9,23 @@ use ordeal_results::verdict::weak::ExpectedStates;
 use ordeal_system::System;
 use ordeal_system::external::states::{RareState, is_marker};
 
-use super::Run;
+use crate::state::RunState;
 
 /// The recovery from a fault belongs to it. Outside an episode, it is taken to last this long.
 const RECOVERY_NS: u64 = 1_000_000_000;
 
-impl Run<'_> {
+/// The rare states of a run.
+pub(crate) struct RareStates<'a> {
+    pub run: &'a RunState<'a>,
+}
+
+impl RareStates<'_> {
     /// Adds the counts to the coverage. The nodes must have stopped.
-    pub(super) fn count_states(&self) -> anyhow::Result<()> {
+    pub(super) fn count(&self) -> anyhow::Result<()> {
         self.count_logged_states()?;
         // One run of a night need not reach each possible state, but some run must.
         let possible = self.possible_states();
-        let mut coverage = self.coverage.locked();
+        let mut coverage = self.run.coverage.locked();
         for name in possible.names {
             let count = coverage.states.get(&name).map_or(0, |count| count.under_faults);
             coverage.possible_states.insert(name, count);
@@ -34,15 +39,16 @@ impl Run<'_> {
     }
 
     fn count_logged_states(&self) -> anyhow::Result<()> {
-        let states = rare_states(&*self.session.system);
+        let run = self.run;
+        let states = rare_states(&*run.session.system);
         if states.is_empty() {
             return Ok(());
         }
         let faulty = self.times_under_faults()?;
         let nodes =
-            Vec::from_iter(self.spec.adapter.nodes(self.spec.settings())?.iter().map(ToString::to_string));
+            Vec::from_iter(run.spec.adapter.nodes(run.spec.settings())?.iter().map(ToString::to_string));
         let mut counts = vec![StateCount::default(); states.len()];
-        for line in self.session.dir.log_lines(Vec::new()) {
+        for line in run.session.dir.log_lines(Vec::new()) {
             let is_of_node = line.node.is_some_and(|name| nodes.iter().any(|node| **node == *name));
             if !is_of_node || is_marker(&line.text) {
                 continue;
@@ -55,13 +61,13 @@ impl Run<'_> {
                 }
             }
         }
-        self.coverage.locked().states = states.into_iter().map(|state| state.name).zip(counts).collect();
+        run.coverage.locked().states = states.into_iter().map(|state| state.name).zip(counts).collect();
         Ok(())
     }
 
     /// Returns the states that the run should reach. One that has only some of the episodes promises none.
-    pub(super) fn expected_states(&self) -> ExpectedStates {
-        if self.spec.options.varies(Variation::Episodes) || self.goals.is_some() {
+    pub(super) fn expected(&self) -> ExpectedStates {
+        if self.run.spec.options.varies(Variation::Episodes) || self.run.goals.is_some() {
             return ExpectedStates::default();
         }
         self.possible_states()
@@ -69,25 +75,26 @@ impl Run<'_> {
 
     /// Returns the states that the settings allow, if the run is free to choose its episodes.
     fn possible_states(&self) -> ExpectedStates {
-        if !self.spec.entries.iter().any(Entry::is_untimed_episode) || !self.spec.options.nemesis.is_empty() {
+        let run = self.run;
+        if !run.spec.entries.iter().any(Entry::is_untimed_episode) || !run.spec.options.nemesis.is_empty() {
             return ExpectedStates::default();
         }
-        let system = &self.session.system;
+        let system = &run.session.system;
         let states = rare_states(&**system);
-        let (capabilities, settings) = (system.capabilities(), self.spec.settings());
+        let (capabilities, settings) = (system.capabilities(), run.spec.settings());
         ExpectedStates {
             names: states.into_iter().filter(|state| state.is_expected).map(|state| state.name).collect(),
             installation: system.snapshot_marker().is_some()
                 && (1..=super::episodes::SHORT_LAG_MAX).contains(&capabilities.snapshot_lag)
                 && settings.nodes >= 3
-                && self.spec.kinds.can_inject(FaultKind::Kill),
+                && run.spec.kinds.can_inject(FaultKind::Kill),
         }
     }
 
     /// Returns the times at which a fault was active, or the cluster recovered from one.
     fn times_under_faults(&self) -> anyhow::Result<Vec<RangeInclusive<u64>>> {
-        let faults = spans(&self.session.dir.read_events()?);
-        let coverage = self.coverage.locked();
+        let faults = spans(&self.run.session.dir.read_events()?);
+        let coverage = self.run.coverage.locked();
         let mut times = Vec::new();
         for fault in &faults {
             let undone_ns = fault.undone_ns().unwrap_or(u64::MAX);

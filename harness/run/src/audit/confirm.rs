@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::request::AfterFailure;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_base::units::nanos;
@@ -19,6 +18,7 @@ use ordeal_crash::restart::site::{ClusterState, Original, Remains, Site};
 use ordeal_crash::restart::survivors::Survivors;
 use ordeal_lab::disk::image::Image;
 use ordeal_lab::disk::{DiskModel, Torn};
+use ordeal_lab::machine::Outside;
 use ordeal_output::checks::Check;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::signature::symptom_of;
@@ -31,7 +31,9 @@ use ordeal_workload::recovery::Driver;
 use super::Moment;
 use super::states::{Point, describe, in_turns};
 use super::values::Suspicion;
-use crate::Run;
+use crate::recovery::stall_limit;
+use crate::request::AfterFailure;
+use crate::state::RunState;
 
 /// The directory of a run that holds the disks, the logs and the history of a restart that failed.
 const DIR: &str = ordeal_results::artifacts::RunDir::CRASH_STATE;
@@ -56,35 +58,42 @@ struct Failure {
     details: String,
 }
 
-impl Run<'_> {
-    /// Ends the audit of a cluster that is about to stop.
-    pub(crate) fn end_audit(&self, cluster: &Cluster) -> Option<Remains> {
-        self.audit.as_ref()?.end();
+/// The part of the audit that follows the run.
+pub(crate) struct Confirmation<'a> {
+    pub run: &'a RunState<'a>,
+}
+
+impl Confirmation<'_> {
+    /// Ends the audit of a cluster that is about to stop. `outside` is present if its programs are confined.
+    pub(crate) fn prepare(&self, cluster: &Cluster, outside: Option<Outside>) -> Option<Remains> {
+        let run = self.run;
+        run.audit.as_ref()?.end();
         let driver = Driver {
-            entry: self.workloads[0].clone(),
-            settings: self.spec.settings().clone(),
-            options: self.spec.options.clone(),
-            system: Arc::clone(&self.session.system),
+            entry: run.workloads[0].clone(),
+            settings: run.spec.settings().clone(),
+            options: run.spec.options.clone(),
+            system: Arc::clone(&run.session.system),
             members: cluster.members(),
-            dir: self.session.dir.nodes(),
+            dir: run.session.dir.nodes(),
         };
-        let failover = self.coverage.locked().failover_ms.map(Duration::from_millis).unwrap_or_default();
-        let all = self.stall_limit(cluster).max(self.session.system.capabilities().start_timeout);
+        let failover = run.coverage.locked().failover_ms.map(Duration::from_millis).unwrap_or_default();
+        let all = stall_limit(run, cluster).max(run.session.system.capabilities().start_timeout);
         let timeouts = (QUORUM_TIME + 4 * failover + 2 * cluster.supervisor().start_time(), all);
         let config = cluster.config().clone();
         Some(Remains {
             driver,
             config,
-            speed: self.spec.options.speed(),
+            speed: run.spec.options.speed(),
             start_time: cluster.supervisor().start_time(),
             timeouts,
-            outside: self.outside.clone(),
+            outside,
         })
     }
 
     /// Restarts the copies, once the cluster has stopped.
-    pub(crate) fn confirm_audit(&self, remains: &Remains) -> anyhow::Result<()> {
-        let Some(audit) = &self.audit else { return Ok(()) };
+    pub(crate) fn confirm(&self, remains: &Remains) -> anyhow::Result<()> {
+        let run = self.run;
+        let Some(audit) = &run.audit else { return Ok(()) };
         let (values, suspicions) =
             audit.values.as_ref().map_or((Some(0), Vec::new()), |values| values.finish());
         let points = audit.states.as_ref().map(|states| states.finish()).unwrap_or_default();
@@ -100,24 +109,26 @@ impl Run<'_> {
             audit.note("disks of over 1 GiB were not copied");
         }
         // If the cluster itself does not serve, its copies would only take minutes to show that again.
-        let has_served = self.session.checks().has_held(Check::FinalReads);
-        let is_settled = match self.after_failure {
-            AfterFailure::Hurry => self.session.has_failed(),
+        let has_served = run.session.checks().has_held(Check::FinalReads);
+        let is_settled = match run.spec.guidance.after_failure {
+            AfterFailure::Hurry => run.session.has_failed(),
             AfterFailure::Finish => {
-                self.session.has_problem(Cause::SetUp) || (self.session.has_failed() && !has_served)
+                run.session.has_problem(Cause::SetUp) || (run.session.has_failed() && !has_served)
             }
-            AfterFailure::Stop => self.session.has_failed() || self.violation_seen().is_some() || !has_served,
+            AfterFailure::Stop => {
+                run.session.has_failed() || run.monitor.violation_seen().is_some() || !has_served
+            }
         };
-        let result = match is_settled || self.session.interrupt.is_requested() {
+        let result = match is_settled || run.session.interrupt.is_requested() {
             true => Ok(()),
             false => self.restart_copies(remains, (suspicions, &points), &mut counts),
         };
         if let count @ 1.. = counts.crash_states_restarted + counts.refuted {
             let evidence = format!("{count} restarts from a simulated crash kept the acknowledged writes");
-            self.session.checks().hold(Check::Durability, evidence);
+            run.session.checks().hold(Check::Durability, evidence);
         }
         counts.notes = audit.notes.locked().clone();
-        self.coverage.locked().audit = Some(counts);
+        run.coverage.locked().audit = Some(counts);
         result
     }
 
@@ -127,11 +138,11 @@ impl Run<'_> {
         (suspicions, mut points): (Vec<Suspicion>, &[Vec<Point>]),
         counts: &mut AuditCounts,
     ) -> anyhow::Result<()> {
-        let session = &self.session;
+        let session = &self.run.session;
         let ClusterConfig { nodes, spares, dir, .. } = &remains.config;
         let share = (session.origin.elapsed() / TIME_DIVISOR).min(TIME_BOUNDS.1);
         let is_worthwhile = share >= TIME_BOUNDS.0.max(remains.start_time);
-        let time = self.spec.options.audit_time.or(is_worthwhile.then_some(share)).unwrap_or_default();
+        let time = self.run.spec.options.audit_time.or(is_worthwhile.then_some(share)).unwrap_or_default();
         if time.is_zero() {
             points = &[];
         }
@@ -171,7 +182,7 @@ impl Run<'_> {
     ) -> anyhow::Result<Option<Failure>> {
         suspicions.sort_by_key(|it| (!it.was_unsynced, it.holders.count_ones(), it.was_read));
         suspicions.truncate(SUSPICIONS_MAX);
-        let fails_over = self.session.system.capabilities().fails_over;
+        let fails_over = self.run.session.system.capabilities().fails_over;
         let candidates = Vec::from_iter(suspicions.iter().map(|it| suspected_state(it, nodes, fails_over)));
         let (count, candidates) = (candidates.len(), Mutex::new(candidates.into_iter()));
         let (failure, refuted) = self.search(original, count, &|_| Ok(candidates.locked().next()))?;
@@ -193,8 +204,9 @@ impl Run<'_> {
         let next = |site: &Site<'_>| {
             // Setting up the sites does not count.
             let since = since.get_or_init(Instant::now);
-            let is_screening =
-                || since.elapsed() < time.mul_f64(SCREENING_SHARE) && !self.session.interrupt.is_requested();
+            let is_screening = || {
+                since.elapsed() < time.mul_f64(SCREENING_SHARE) && !self.run.session.interrupt.is_requested()
+            };
             while let Some(index) = (screens && is_screening()).then(|| unscreened.locked().next()).flatten()
             {
                 let (point, loss) = &states[index];
@@ -235,9 +247,9 @@ impl Run<'_> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let (failure, passed) = (Mutex::new(None), AtomicU64::new(0));
         concurrently(0..count.min(2 * cores).min(SITES_MAX), |number| {
-            let dir = self.session.dir.path().join(format!("{DIR}.{number}"));
+            let dir = self.run.session.dir.path().join(format!("{DIR}.{number}"));
             let result = original.at_site(&dir, |site| {
-                let is_over = || failure.locked().is_some() || self.session.interrupt.is_requested();
+                let is_over = || failure.locked().is_some() || self.run.session.interrupt.is_requested();
                 while !is_over()
                     && let Some(candidate) = candidate(site)?
                 {
@@ -262,7 +274,7 @@ impl Run<'_> {
         Failure { state, headline, details }: &Failure,
         control: &ClusterState,
     ) -> anyhow::Result<Option<String>> {
-        let (session, dir) = (&self.session, self.session.dir.path().join(DIR));
+        let (session, dir) = (&self.run.session, self.run.session.dir.path().join(DIR));
         let again = original.at_site(&dir, |site| {
             if let Recovered::Invalid(_) = site.restart(control)? {
                 let reason = "an intact copy of the simulated disks does not restart, so the audit can confirm nothing; \

@@ -25,6 +25,7 @@ use ordeal_plan::{FaultKind, has_episodes};
 use ordeal_system::{Capabilities, Copies};
 use ordeal_workload::Observers;
 
+pub(super) use self::confirm::Confirmation;
 use self::states::States;
 use self::values::Values;
 use crate::spec::TestSpec;

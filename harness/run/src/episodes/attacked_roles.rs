@@ -17,7 +17,7 @@ use super::order::is_replicated;
 use super::scheduler::Gain;
 use super::scope::Scope;
 use super::scripts::Nemesis;
-use crate::fault_table::can_hit;
+use crate::fault_table::{can_hit, fault_table};
 
 /// A role that serves clients or other roles gets this many turns for each one of another role.
 const SERVING_WEIGHT: usize = 3;
@@ -48,7 +48,7 @@ impl<'a> Context<'a> {
             return None;
         }
         let roles = self.cluster.roles();
-        let table = self.run.fault_table(self.cluster);
+        let table = fault_table(self.run, self.cluster);
 
         // 1. The schedule may name the role.
         if let Some(given) = &planned.sequence.conditions.role
@@ -111,7 +111,7 @@ impl<'a> Context<'a> {
         if roles.len() < 2 || self.is_mainly_walks() {
             return 0;
         }
-        let table = self.run.fault_table(self.cluster);
+        let table = fault_table(self.run, self.cluster);
         roles.iter().filter(|role| table.has_spared(role)).count()
     }
 
@@ -137,7 +137,7 @@ impl<'a> Context<'a> {
             return Gain::Essential;
         }
         let Some(mut kind) = cell_kind(episode) else { return Gain::Nothing };
-        if self.run.kinds_on(role).needs_graceful(kind) {
+        if self.run.spec.kinds_on(role).needs_graceful(kind) {
             kind = kind.graceful_form().unwrap_or(kind);
         }
         if !table.lacks(role, kind.name()) {

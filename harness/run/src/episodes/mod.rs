@@ -42,10 +42,11 @@ pub use self::order::{can_come_first, time_for_roles};
 use self::scheduler::{Gain, Progress, Scheduler, Turn};
 pub(crate) use self::scope::validate;
 pub use self::scripts::Nemesis;
-use crate::Run;
 use crate::goals::{Cutoff, GoalWatch};
 use crate::monitor::snapshots_installed;
 use crate::nemesis::action_error::ScheduleError;
+use crate::state::RunState;
+use crate::states::RareStates;
 
 /// An episode of the plan, with its script from the catalogue.
 struct Found<'a> {
@@ -61,7 +62,7 @@ pub(crate) fn kinds(entries: &[Entry]) -> KindSet {
 
 /// Runs the plan's episodes in order. An error or a violated invariant stops the run.
 pub(super) fn run(
-    run: &Run<'_>,
+    run: &RunState<'_>,
     cluster: &Cluster,
     load: &dyn Clients,
     start: Instant,
@@ -93,8 +94,9 @@ pub(super) fn run(
             recorded: Duration::from_millis(entry.for_ms),
         });
     }
-    let mut scheduler = Scheduler::new(entries, run.time(), run.time_limit(), run.spec.options.auto_time);
-    let expects_installation = run.expected_states().installation;
+    let mut scheduler =
+        Scheduler::new(entries, run.timing.time, run.timing.limit, run.spec.options.auto_time);
+    let expects_installation = RareStates { run }.expected().installation;
     let cutoff = run.goals.as_ref().map(GoalWatch::cutoff);
     let mut next_index = 0;
     loop {
@@ -104,7 +106,7 @@ pub(super) fn run(
         }
         let is_cut_off = || Cutoff::latch_of(cutoff, next_index).is_some_and(Latch::is_set);
         while run.wants_quiet()
-            && cx.elapsed() < run.time()
+            && cx.elapsed() < run.timing.time
             && !is_cut_off()
             && !session.stop.wait(context::waits::POLL_INTERVAL_MAX)
         {}
@@ -129,7 +131,7 @@ pub(super) fn run(
             Some(if lacks_installation { Gain::Essential } else { gain })
         };
         let Some(turn) = scheduler.next(&progress, gain_of) else { break };
-        let is_quiet_to_the_end = run.wants_quiet() && (cx.elapsed() >= run.time() || is_cut_off());
+        let is_quiet_to_the_end = run.wants_quiet() && (cx.elapsed() >= run.timing.time || is_cut_off());
         next_index = turn.index + 1;
         if !scheduler.seeks_first_fault(cx.has_fault)
             && Cutoff::latch_of(cutoff, turn.index).is_some_and(|latch| latch.wait_until(start + turn.start))

@@ -13,6 +13,7 @@ use ordeal_system::Contact;
 
 use super::context::{Context, Halt, Step};
 use crate::nemesis::action_error::ScheduleError;
+use crate::recovery::stall_limit;
 
 /// Returns whether the cluster is whole again, and has recovered.
 pub(super) fn replace_lost_node(cx: &mut Context<'_>) -> Result<bool, ScheduleError> {
@@ -34,7 +35,7 @@ fn replaceable_node(cx: &Context<'_>) -> Option<NodeId> {
         && cx.cluster.role_index(node) == 0
         && !cx.capabilities.admits_spares;
     let are_others_intact = cx.cluster.files().corrupted().is_none_or(|corrupted| corrupted == node);
-    let goes_on = !session.stop.is_set() && cx.elapsed() < cx.run.time();
+    let goes_on = !session.stop.is_set() && cx.elapsed() < cx.run.timing.time;
     (is_known && can_rejoin && are_others_intact && goes_on).then_some(node)
 }
 
@@ -43,7 +44,7 @@ fn replace(cx: &mut Context<'_>, node: NodeId) -> Step {
     let cluster = cx.cluster;
     let supervisor = cluster.supervisor();
     let admin = cluster.system().admin().ok_or(Halt::NotReached)?;
-    let contact = Contact { members: cluster.lab().members(), deadline: cx.run.stall_limit(cluster) };
+    let contact = Contact { members: cluster.lab().members(), deadline: stall_limit(cx.run, cluster) };
     let since_ns = cx.run.session.now_ns();
     if let Some(audit) = &cx.run.audit {
         audit.suspend();

@@ -30,9 +30,9 @@ use ordeal_workload::Recording;
 
 use self::effects::Effects;
 pub use self::trial::try_jobs;
-use super::Run;
-use super::recovery::{StallClock, Usage};
+use super::recovery::{StallClock, Usage, supervise};
 use super::session::Session;
+use crate::state::RunState;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A wait is announced after this time.
@@ -58,26 +58,21 @@ struct Waiter<'a> {
     give_up: &'a dyn Fn() -> bool,
 }
 
-impl Run<'_> {
-    /// Runs `body`, and meanwhile collects the effects of jobs, if they are the workload.
-    pub(super) fn with_effects(&self, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-        match &self.jobs {
-            Some(jobs) => jobs.collect_during(body),
-            None => body(),
-        }
-    }
+/// The waits of a run for its jobs. They all end at once if the workload has no jobs.
+pub(crate) struct JobWaits<'a> {
+    pub run: &'a RunState<'a>,
+    pub cluster: &'a Cluster,
+}
 
+impl JobWaits<'_> {
     /// Holds the faults back until a job has run, because a worker that has not connected yet cannot be tested.
-    pub(super) fn await_first_job(
-        &self,
-        cluster: &Cluster,
-        give_up: &dyn Fn() -> bool,
-    ) -> anyhow::Result<()> {
-        let Some(jobs) = &self.jobs else { return Ok(()) };
-        let give_up = || give_up() || !self.supervise(cluster, true);
+    pub(super) fn await_first(&self, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
+        let Self { run, cluster } = *self;
+        let Some(jobs) = &run.jobs else { return Ok(()) };
+        let give_up = || give_up() || !supervise(&run.session, cluster, true);
         jobs.await_first(&Waiter {
             cluster,
-            screen: self.session.screen,
+            screen: run.session.screen,
             outage: Duration::ZERO,
             give_up: &give_up,
         })
@@ -85,14 +80,9 @@ impl Run<'_> {
 
     /// Waits after an episode until a job finishes, and returns whether one did. The next fault could restart a worker
     /// that is stuck, and so hide that.
-    pub(super) fn await_next_job(
-        &self,
-        cluster: &Cluster,
-        outage: Duration,
-        give_up: &dyn Fn() -> bool,
-    ) -> bool {
-        let Some(jobs) = &self.jobs else { return true };
-        let waiter = Waiter { cluster, screen: self.session.screen, outage, give_up };
+    pub(super) fn await_next(&self, outage: Duration, give_up: &dyn Fn() -> bool) -> bool {
+        let Some(jobs) = &self.run.jobs else { return true };
+        let waiter = Waiter { cluster: self.cluster, screen: self.run.session.screen, outage, give_up };
         let (since, timeout) = (Instant::now(), jobs.idle_timeout(&waiter).max(IDLE_TIMEOUT_FLOOR));
         let awaited = |effects: &Effects| {
             (effects.progress < since && effects.flaw.is_none()).then(|| "the workers to resume".to_owned())
@@ -101,19 +91,24 @@ impl Run<'_> {
     }
 
     /// Waits for the jobs of a healed cluster. Returns false if that wait was cut short.
-    pub(super) fn await_jobs(&self, cluster: &Cluster, is_over: &dyn Fn() -> bool) -> anyhow::Result<bool> {
-        let Some(jobs) = &self.jobs else { return Ok(true) };
-        let session = &self.session;
+    pub(super) fn await_rest(&self, is_over: &dyn Fn() -> bool) -> anyhow::Result<bool> {
+        let Self { run, cluster } = *self;
+        let Some(jobs) = &run.jobs else { return Ok(true) };
+        let session = &run.session;
         // A node that is gone, or a fault that could not be undone, would explain any job that is missing.
         let give_up = || {
             is_over()
                 || session.interrupt.is_requested()
-                || !self.supervise(cluster, true)
+                || !supervise(&run.session, cluster, true)
                 || !cluster.supervisor().lost().is_empty()
                 || session.has_problem(Cause::SetUp)
         };
-        let waiter =
-            Waiter { cluster, screen: session.screen, outage: self.longest_fault()?, give_up: &give_up };
+        let waiter = Waiter {
+            cluster,
+            screen: session.screen,
+            outage: run.session.longest_fault()?,
+            give_up: &give_up,
+        };
         jobs.await_rest(&waiter)
     }
 }
@@ -156,7 +151,8 @@ impl Jobs {
         })
     }
 
-    fn collect_during(&self, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    /// Runs `body`, and meanwhile collects the effects of jobs.
+    pub(super) fn collect_during(&self, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let is_over = Latch::new();
         let result = std::thread::scope(|scope| {
             scope.spawn(|| {

@@ -11,14 +11,14 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
-use ordeal_base::threads::{Lock, alongside};
+use ordeal_base::threads::alongside;
 use ordeal_history::{Budget, Verdict};
 use ordeal_results::verdict::histories;
 use ordeal_results::verdict::histories::RunHistory;
 use ordeal_results::verdict::workload::check_alone;
 
-use crate::Run;
 use crate::request::AfterFailure;
+use crate::state::RunState;
 
 /// The shortest pause between two checks.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -39,12 +39,14 @@ struct Prefix {
     bytes: u64,
 }
 
-impl Run<'_> {
+/// Checks the histories of a run again and again.
+pub(crate) struct InterimChecker<'a> {
+    pub run: &'a RunState<'a>,
+}
+
+impl InterimChecker<'_> {
     /// Runs `work`, and meanwhile checks the histories until one has a violation or the final reads begin.
-    pub(crate) fn with_interim_checks(
-        &self,
-        work: impl FnOnce() -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
+    pub(crate) fn during(&self, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let check = |(), over: &Latch| {
             // The final check meets any error again, and reports it.
             let _ = self.check_prefixes(over);
@@ -53,25 +55,8 @@ impl Run<'_> {
         alongside([()], check, work).map(drop)
     }
 
-    /// Returns the kind of violation that the run has seen so far, if any.
-    pub(crate) fn violation_seen(&self) -> Option<&str> {
-        match self.early_violation.get() {
-            Some(kind) => Some(kind),
-            None if self.monitor.violations().is_empty() => None,
-            None => Some("broken invariant"),
-        }
-    }
-
-    /// Adds to a progress line that a violation has been seen, if one has.
-    pub(crate) fn noting_violation(&self, line: String) -> String {
-        match self.violation_seen() {
-            Some(kind) => format!("{line}; violation seen: {kind}"),
-            None => line,
-        }
-    }
-
     fn check_prefixes(&self, over: &Latch) -> anyhow::Result<()> {
-        let dir = &self.session.dir;
+        let dir = &self.run.session.dir;
         let mut prefixes = Vec::new();
         // A user's checker may need the whole history.
         for history in histories::of_run(dir, &BUDGET)?.into_iter().filter(|it| it.model.is_some()) {
@@ -79,8 +64,8 @@ impl Run<'_> {
         }
         let mut last_check = Instant::now();
         let mut cost = Duration::ZERO;
-        while !over.wait(PAUSE_MIN) && self.early_violation.get().is_none() {
-            let is_waiting = self.waiting_for.locked().is_some();
+        while !over.wait(PAUSE_MIN) && self.run.monitor.early_violation.get().is_none() {
+            let is_waiting = self.run.recovery.waiting_for().is_some();
             if last_check.elapsed() < cost * if is_waiting { WAITING_PAUSE_FACTOR } else { PAUSE_FACTOR } {
                 continue;
             }
@@ -105,14 +90,15 @@ impl Run<'_> {
     }
 
     fn announce_violation(&self, kind: String) {
-        let stops = self.after_failure == AfterFailure::Stop;
+        let run = self.run;
+        let stops = run.spec.guidance.after_failure == AfterFailure::Stop;
         let next = if stops { "ends" } else { "continues" };
         let line = format!("violation seen: {kind}; the run {next}, and its summary will explain it");
-        if self.early_violation.set(kind).is_ok() {
-            self.session.screen.say(&line);
+        if run.monitor.early_violation.set(kind).is_ok() {
+            run.session.screen.say(&line);
         }
         if stops {
-            self.session.stop.set();
+            run.session.stop.set();
         }
     }
 }

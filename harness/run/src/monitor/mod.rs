@@ -1,12 +1,14 @@
 //! Checks that run alongside the workload.
 
 pub(super) mod diagnostics;
-mod interim;
+pub(super) mod interim;
 pub mod invariants;
 pub(super) mod leaders;
 pub(super) mod online;
 
-use std::sync::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant};
 
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
@@ -14,14 +16,21 @@ use ordeal_cluster::Cluster;
 use ordeal_results::artifacts::Event;
 use ordeal_system::NodeView;
 
-use self::invariants::InvariantMonitor;
+use self::invariants::{InvariantMonitor, have_converged};
 use self::leaders::{Excess, Leaders};
 use super::session::Session;
 
-/// Receives every status that the run fetches from a node. Checks invariants and logs leader changes.
+/// How long idle replicas may take to catch up: 40 heartbeats, each of which carries the commit index.
+const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(2);
+const POLL_PAUSE: Duration = Duration::from_millis(20);
+
+/// Receives every status that the run fetches from a node. Checks invariants and logs leader changes, and knows whether
+/// the run has seen a violation.
 #[derive(Default)]
 pub(super) struct Monitor {
     state: Mutex<State>,
+    /// The kind of the first violation that was found in a history while it was recorded.
+    early_violation: OnceLock<String>,
 }
 
 #[derive(Default)]
@@ -45,6 +54,29 @@ impl Monitor {
         }
     }
 
+    /// Fetches and observes the status of each node.
+    pub(super) fn poll(&self, session: &Session<'_>, cluster: &Cluster) -> BTreeMap<NodeId, NodeView> {
+        let views = cluster.membership().views();
+        for view in views.values() {
+            self.observe(session, view);
+        }
+        views
+    }
+
+    /// Polls until all replicas can be compared. One that still lags afterwards is slow, not incorrect.
+    pub(super) fn compare_replicas(&self, session: &Session<'_>, cluster: &Cluster) {
+        let since = Instant::now();
+        loop {
+            let views = self.poll(session, cluster);
+            // A system need not report any status.
+            let is_done = views.is_empty() || have_converged(&views, &cluster.supervisor().expected_nodes());
+            if is_done || since.elapsed() >= CONVERGENCE_TIME_MAX {
+                return;
+            }
+            std::thread::sleep(POLL_PAUSE);
+        }
+    }
+
     /// See [`Leaders::excesses`].
     pub(super) fn leader_excesses(&self, nodes: &[NodeId], first_fault_ns: u64, now_ns: u64) -> Vec<Excess> {
         self.state.locked().leaders.excesses(nodes, first_fault_ns, now_ns)
@@ -52,6 +84,23 @@ impl Monitor {
 
     pub(super) fn violations(&self) -> Vec<String> {
         self.state.locked().invariants.broken.clone()
+    }
+
+    /// Returns the kind of violation that the run has seen so far, if any.
+    pub(super) fn violation_seen(&self) -> Option<&str> {
+        match self.early_violation.get() {
+            Some(kind) => Some(kind),
+            None if self.violations().is_empty() => None,
+            None => Some("broken invariant"),
+        }
+    }
+
+    /// Adds to a progress line that a violation has been seen, if one has.
+    pub(super) fn noting_violation(&self, line: String) -> String {
+        match self.violation_seen() {
+            Some(kind) => format!("{line}; violation seen: {kind}"),
+            None => line,
+        }
     }
 }
 

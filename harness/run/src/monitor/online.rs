@@ -15,7 +15,7 @@ use ordeal_plan::WorkloadName;
 use ordeal_results::artifacts::{Event, Stop, StoreError};
 
 use super::diagnostics;
-use crate::Run;
+use crate::state::RunState;
 
 /// The most events that may be queued for the checker: half a second at the highest rate, about 10 MB.
 const WAITING_MAX: usize = 1 << 16;
@@ -43,6 +43,14 @@ enum PollResult {
 }
 
 impl OnlineChecker {
+    /// Creates a checker for the events recorded from now on, if one was requested and it supports the
+    /// workload. It requires unique values that only plain writes set.
+    pub(crate) fn of_run(run: &RunState<'_>) -> Option<OnlineChecker> {
+        let is_supported = run.spec.settings().workload == WorkloadName::REGISTER;
+        (is_supported && run.spec.checks.stop_at_violation)
+            .then(|| OnlineChecker::of(run.session.recorder.tap(WAITING_MAX)))
+    }
+
     fn of(tap: Arc<Tap>) -> OnlineChecker {
         OnlineChecker { tap, online: Online::default(), events: 0, lag_ns_max: 0 }
     }
@@ -75,47 +83,40 @@ impl OnlineChecker {
     }
 }
 
-impl Run<'_> {
-    /// Creates a checker for the events recorded from now on, if one was requested and it supports the
-    /// workload. It requires unique values that only plain writes set.
-    pub(crate) fn online_checker(&self) -> Option<OnlineChecker> {
-        let is_supported = self.spec.settings().workload == WorkloadName::REGISTER;
-        (is_supported && self.spec.checks.stop_at_violation)
-            .then(|| OnlineChecker::of(self.session.recorder.tap(WAITING_MAX)))
-    }
+/// Runs an [`OnlineChecker`], and freezes the cluster at its finding.
+pub(crate) struct Freezer<'a> {
+    pub run: &'a RunState<'a>,
+    pub cluster: &'a Cluster,
+}
 
+impl Freezer<'_> {
     /// Runs `work` with the online checker in the background.
     ///
     /// # Errors
     /// If a finding could not be logged.
-    pub(crate) fn with_online_checker<T>(
+    pub(crate) fn during<T>(
         &self,
-        cluster: &Cluster,
         checker: Option<OnlineChecker>,
         work: impl FnOnce() -> T,
     ) -> anyhow::Result<T> {
-        let check = |checker, over: &Latch| Ok(self.check_online(cluster, checker, over)?);
+        let check = |checker, over: &Latch| Ok(self.check_online(checker, over)?);
         alongside(checker, check, || Ok(work())).map(|(_, done)| done)
     }
 
-    fn check_online(
-        &self,
-        cluster: &Cluster,
-        mut checker: OnlineChecker,
-        over: &Latch,
-    ) -> Result<(), StoreError> {
+    fn check_online(&self, mut checker: OnlineChecker, over: &Latch) -> Result<(), StoreError> {
+        let run = self.run;
         let lost = loop {
             // Events that were queued before the end are still checked.
             let is_over = over.wait(TURN);
-            match checker.poll(|| self.session.now_ns()) {
+            match checker.poll(|| run.session.now_ns()) {
                 PollResult::Fine if is_over => break None,
                 PollResult::Fine => {}
                 PollResult::Violation(finding) => {
-                    self.halt(cluster, &finding)?;
+                    self.halt(&finding)?;
                     break None;
                 }
                 PollResult::Lost(reason) => {
-                    self.session.screen.say(&format!(
+                    run.session.screen.say(&format!(
                         "warning: online checking is off, so the run is checked only at its end: {reason}"
                     ));
                     break Some(reason);
@@ -123,15 +124,16 @@ impl Run<'_> {
             }
         };
         checker.tap.close();
-        self.session.events.write(&checker.event(self.session.now_ns(), lost))
+        run.session.events.write(&checker.event(run.session.now_ns(), lost))
     }
 
     /// Freezes all nodes, collects diagnostics, and stops the run.
-    fn halt(&self, cluster: &Cluster, finding: &Finding) -> Result<(), StoreError> {
-        let found_ns = self.session.now_ns();
-        let _ = self.early_violation.set(finding.what.to_owned());
+    fn halt(&self, finding: &Finding) -> Result<(), StoreError> {
+        let Self { run, cluster } = *self;
+        let found_ns = run.session.now_ns();
+        let _ = run.monitor.early_violation.set(finding.what.to_owned());
         let (stop, states) = cluster.processes().while_frozen(|states| {
-            let frozen_ns = self.session.now_ns();
+            let frozen_ns = run.session.now_ns();
             let stop = Stop {
                 op: finding.op.0,
                 other: finding.other.map(|op| op.0),
@@ -141,13 +143,13 @@ impl Run<'_> {
                 found_ns,
                 frozen_ns,
             };
-            self.session.screen.say(&format!("violation found: {stop}"));
-            diagnostics::logs(&self.session.dir, cluster);
+            run.session.screen.say(&format!("violation found: {stop}"));
+            diagnostics::logs(&run.session.dir, cluster);
             (stop, states.to_vec())
         });
-        diagnostics::status(&self.session.dir, &states, &cluster.membership().views());
-        let noted = self.session.events.write(&Event::Stopped { stop });
-        self.session.stop.set();
+        diagnostics::status(&run.session.dir, &states, &cluster.membership().views());
+        let noted = run.session.events.write(&Event::Stopped { stop });
+        run.session.stop.set();
         noted
     }
 }

@@ -16,22 +16,25 @@ use ordeal_base::threads::{Lock, alongside};
 use ordeal_cluster::{Cluster, NodeState};
 use rand::RngExt;
 
-use crate::Run;
+use crate::state::RunState;
 
 /// The name of their log, beside those of the nodes.
 const LOG: &str = "actions";
 /// After an action, its thread rests at least this many times as long. The node must also have time to serve.
 const REST_FACTOR: u32 = 3;
 
-impl Run<'_> {
+/// Runs the actions of a cluster.
+pub(crate) struct BackgroundActions<'a> {
+    pub run: &'a RunState<'a>,
+    pub cluster: &'a Cluster,
+}
+
+impl BackgroundActions<'_> {
     /// Runs `faults`, and meanwhile each action at its own mean interval.
-    pub(super) fn with_background_actions<T>(
-        &self,
-        cluster: &Cluster,
-        faults: impl FnOnce() -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
+    pub(super) fn during<T>(&self, faults: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let Self { run, cluster } = *self;
         let mut names = cluster.system().capabilities().actions;
-        names.retain(|name| !self.spec.options.interval_of(name).is_zero());
+        names.retain(|name| !run.spec.options.interval_of(name).is_zero());
         if names.is_empty() {
             return faults();
         }
@@ -41,14 +44,14 @@ impl Run<'_> {
         let completed = || cluster.completed().get().map_or(0, |count| count());
         let repeat = |(number, (name, node)): (u32, (&String, NodeId)), ended: &Latch| {
             // The actions take the streams of the clients' retries from the far end.
-            let mut rng = generator(self.spec.settings().seed, Stream::Retries(u32::MAX - number));
-            let mean = self.spec.options.interval_of(name).saturating_mul(nodes.len().try_into()?);
+            let mut rng = generator(run.spec.settings().seed, Stream::Retries(u32::MAX - number));
+            let mean = run.spec.options.interval_of(name).saturating_mul(nodes.len().try_into()?);
             let mut rest = Duration::ZERO;
             let mut completed_before = None;
-            while !ended.wait(rest.max(exponential(mean, rng.random()))) && !self.session.stop.is_set() {
+            while !ended.wait(rest.max(exponential(mean, rng.random()))) && !run.session.stop.is_set() {
                 rest = Duration::ZERO;
-                if self.may_run_action(cluster, node) && completed_before != Some(completed()) {
-                    rest = self.run_action(cluster, name, node, &log).saturating_mul(REST_FACTOR);
+                if self.may_run_action(node) && completed_before != Some(completed()) {
+                    rest = self.run_action(name, node, &log).saturating_mul(REST_FACTOR);
                     completed_before = Some(completed());
                 }
             }
@@ -57,21 +60,22 @@ impl Run<'_> {
         alongside((0..).zip(pairs), repeat, faults).map(|(_, result)| result)
     }
 
-    fn may_run_action(&self, cluster: &Cluster, node: NodeId) -> bool {
-        let is_suspended = self.wants_quiet()
-            || self.suspends_actions.load(Ordering::Relaxed)
-            || self.waiting_for.locked().is_some();
+    fn may_run_action(&self, node: NodeId) -> bool {
+        let run = self.run;
+        let is_suspended = run.wants_quiet()
+            || run.suspends_actions.load(Ordering::Relaxed)
+            || run.recovery.waiting_for().is_some();
         !is_suspended
-            && matches!(cluster.processes().state(node), NodeState::Up { .. } | NodeState::Paused { .. })
+            && matches!(self.cluster.processes().state(node), NodeState::Up { .. } | NodeState::Paused { .. })
     }
 
     /// Runs an action, and returns the time that a success took.
-    fn run_action(&self, cluster: &Cluster, name: &str, node: NodeId, log: &dyn Fn(&str)) -> Duration {
+    fn run_action(&self, name: &str, node: NodeId, log: &dyn Fn(&str)) -> Duration {
         log(&format!("{name} on {node} begins"));
         let since = Instant::now();
-        let answer = cluster.system().action(name, node);
+        let answer = self.cluster.system().action(name, node);
         let took = since.elapsed();
-        let mut coverage = self.coverage.locked();
+        let mut coverage = self.run.coverage.locked();
         let count = coverage.actions.entry(name.to_owned()).or_default();
         match answer {
             Ok(answer) => {

@@ -11,7 +11,7 @@ pub mod admin;
 mod background;
 pub(crate) mod injector;
 pub mod manual;
-mod returns;
+pub(crate) mod returns;
 pub(super) mod roles;
 pub mod schedule;
 mod stalls;
@@ -33,12 +33,16 @@ use ordeal_workload::{Clients, Observers};
 
 use self::active::ActiveFaults;
 use self::admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
+use self::background::BackgroundActions;
+use self::returns::Returns;
 use self::schedule::{ScheduleError, TimedFaults};
+use self::stalls::FunctionStalls;
 pub(crate) use self::tolerated::make_tolerated;
 pub(crate) use self::trigger::check_triggers;
-use super::Run;
 use crate::episodes;
 use crate::goals::GoalWatch;
+use crate::state::RunState;
+use crate::watchdog::Watchdog;
 
 /// How long a serving cluster may take to restore its initial membership.
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -46,18 +50,23 @@ const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
 /// The result of a nemesis thread: a change that still has to be undone, if any.
 type ThreadResult = Result<Option<Pending>, ScheduleError>;
 
-impl Run<'_> {
+/// Injects all faults of a plan into a cluster.
+pub(crate) struct FaultDriver<'a> {
+    pub run: &'a RunState<'a>,
+    pub cluster: &'a Cluster,
+}
+
+impl FaultDriver<'_> {
     /// Runs the faults while watching for crashes, client errors and interrupts. Returns a change that still
     /// has to be undone.
-    pub(super) fn faults_until_over(
-        &self,
-        cluster: &Cluster,
-        clients: &dyn Clients,
-    ) -> anyhow::Result<Option<Pending>> {
-        self.with_background_actions(cluster, || self.watch_faults(cluster, clients))
+    pub(super) fn run_until_over(&self, clients: &dyn Clients) -> anyhow::Result<Option<Pending>> {
+        let FaultDriver { run, cluster } = *self;
+        FunctionStalls { run, cluster }
+            .during(|| BackgroundActions { run, cluster }.during(|| self.watch_faults(clients)))
     }
 
-    fn watch_faults(&self, cluster: &Cluster, clients: &dyn Clients) -> anyhow::Result<Option<Pending>> {
+    fn watch_faults(&self, clients: &dyn Clients) -> anyhow::Result<Option<Pending>> {
+        let Self { run, cluster } = *self;
         let start = Instant::now();
         let over = Latch::new();
         let _ = clients.observers().hub.set(Arc::clone(cluster.hub()));
@@ -67,17 +76,17 @@ impl Run<'_> {
         let _ = cluster.completed().set(Box::new(move || tally.counts().0));
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {
-                let ended = if has_episodes(&self.spec.entries) || self.spec.options.upgrade_from.is_some() {
-                    vec![Some(episodes::run(self, cluster, clients, start).map(|()| None))]
+                let ended = if has_episodes(&run.spec.entries) || run.spec.options.upgrade_from.is_some() {
+                    vec![Some(episodes::run(run, cluster, clients, start).map(|()| None))]
                 } else {
-                    self.all_faults(cluster, clients.observers(), start)
+                    self.all_faults(clients.observers(), start)
                 };
                 over.set();
                 ended
             });
-            let watched = self.watch(cluster, clients, start, &over);
-            self.session.stop.set();
-            if let Some(goals) = &self.goals {
+            let watched = Watchdog { run, cluster }.watch(clients, start, &over);
+            run.session.stop.set();
+            if let Some(goals) = &run.goals {
                 goals.end(start.elapsed());
             }
             let ended = cluster
@@ -94,39 +103,42 @@ impl Run<'_> {
                     Err(ScheduleError::NotVerified { name, reason }) => {
                         let fault = if name == reason.action { String::new() } else { format!("{name}: ") };
                         let text = format!("fault not verified: {fault}{reason}");
-                        self.session.report(Problem::new(ProblemKind::SetUp, text));
+                        run.session.report(Problem::new(ProblemKind::SetUp, text));
                     }
                     Err(error @ ScheduleError::NotStarted { .. }) => {
                         let text = format!("a node did not restart: {error}");
-                        self.session.report(Problem::new(ProblemKind::NotRecovered, text));
+                        run.session.report(Problem::new(ProblemKind::NotRecovered, text));
                     }
                 }
             }
             let outdated = Vec::from_iter(cluster.system().outdated().iter().map(ToString::to_string));
             if !outdated.is_empty() {
                 let description = format!("the upgrade did not finish: {} not replaced", outdated.join(", "));
-                self.session.report(Problem::new(ProblemKind::SetUp, description));
+                run.session.report(Problem::new(ProblemKind::SetUp, description));
             }
             Ok(pending)
         })
     }
 
     /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
-    fn all_faults(&self, target: &Cluster, clients: &Observers, start: Instant) -> Vec<Option<ThreadResult>> {
-        let (active_faults, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
-        let cutoff = self.goals.as_ref().map(GoalWatch::cutoff);
+    fn all_faults(&self, clients: &Observers, start: Instant) -> Vec<Option<ThreadResult>> {
+        let run = self.run;
+        let target = self.cluster;
+        let returns = Returns { run, cluster: target, clients };
+        let (active_faults, now_ns) = (ActiveFaults::default(), || run.session.now_ns());
+        let cutoff = run.goals.as_ref().map(GoalWatch::cutoff);
         let changes = Changes {
-            plan: &self.session.plan,
+            plan: &run.session.plan,
             target,
-            events: &self.session.events,
+            events: &run.session.events,
             now_ns: &now_ns,
             active_faults: &active_faults,
             start,
             timeout: CHANGE_TIMEOUT,
-            stop: self.session.stop,
+            stop: run.session.stop,
             cutoff,
         };
-        let ended = |outcome: ThreadResult| outcome.inspect_err(|_| self.session.stop.set());
+        let ended = |outcome: ThreadResult| outcome.inspect_err(|_| run.session.stop.set());
         // A change may need every node.
         let change = |kind| match changes.run(kind) {
             Err(ScheduleError::NotVerified { .. } | ScheduleError::NotStarted { .. })
@@ -138,18 +150,18 @@ impl Run<'_> {
         };
         let over = Latch::new();
         std::thread::scope(|scope| {
-            scope.spawn(|| self.check_returns(target, clients, &active_faults, &over));
+            scope.spawn(|| returns.check(&active_faults, &over));
             let kinds = FaultKind::families().filter(|kind| kind.is_change());
             let mut threads: Vec<_> = kinds.map(|kind| scope.spawn(move || ended(change(kind)))).collect();
             threads.push(scope.spawn(|| {
-                let log = FaultLog { events: &self.session.events, now_ns: &now_ns };
-                let entries = self.spec.entries.clone();
-                let await_gaps = || self.await_gaps(target, clients);
-                let schedule = TimedFaults::new(self.spec.settings(), entries, target, log, &active_faults)
-                    .without(self.spec.excluded)
+                let log = FaultLog { events: &run.session.events, now_ns: &now_ns };
+                let entries = run.spec.entries.clone();
+                let await_gaps = || returns.await_gaps();
+                let schedule = TimedFaults::new(run.spec.settings(), entries, target, log, &active_faults)
+                    .without(run.spec.excluded)
                     .ending_at(cutoff)
                     .awaiting(&await_gaps);
-                ended(schedule.run(start, self.session.stop).map(|()| None))
+                ended(schedule.run(start, run.session.stop).map(|()| None))
             }));
             let results = threads.into_iter().map(|thread| thread.join().ok()).collect();
             over.set();
@@ -158,30 +170,27 @@ impl Run<'_> {
     }
 
     /// Restores the cluster's initial membership, and returns whether it has that.
-    pub(super) fn restore_members(
-        &self,
-        cluster: &Cluster,
-        pending: Option<Pending>,
-    ) -> anyhow::Result<bool> {
+    pub(super) fn restore_members(&self, pending: Option<Pending>) -> anyhow::Result<bool> {
+        let Self { run, cluster } = *self;
         // Without spares, an episode always completes its change.
-        if !self.spec.settings().faults.contains(&FaultKind::Members)
+        if !run.spec.settings().faults.contains(&FaultKind::Members)
             || !cluster.system().capabilities().admits_spares
         {
             return Ok(true);
         }
         if !cluster.supervisor().lost().is_empty() {
-            return Ok(has_episodes(&self.spec.entries));
+            return Ok(has_episodes(&run.spec.entries));
         }
-        let asked_ns = self.session.now_ns();
-        if let Some(failed) = restore(cluster, &self.session.plan, RESTORE_TIME_MAX) {
+        let asked_ns = run.session.now_ns();
+        if let Some(failed) = restore(cluster, &run.session.plan, RESTORE_TIME_MAX) {
             let limit = RESTORE_TIME_MAX.as_secs();
             let description =
                 format!("the cluster did not restore its initial membership within {limit} s: {failed}");
-            self.session.report_unavailable(description);
+            run.session.report_unavailable(description);
             return Ok(false);
         }
         if let Some(Pending { fault, began: true }) = pending {
-            let log = FaultLog { events: &self.session.events, now_ns: &|| self.session.now_ns() };
+            let log = FaultLog { events: &run.session.events, now_ns: &|| run.session.now_ns() };
             log.undone(fault, vec![log.evidence(asked_ns, "the initial membership is restored")])?;
         }
         Ok(true)

@@ -15,7 +15,8 @@ use ordeal_cluster::{Cluster, NodeState};
 use ordeal_workload::Observers;
 
 use super::active::ActiveFaults;
-use crate::Run;
+use crate::session::Session;
+use crate::state::RunState;
 
 /// The pause between two rounds of reads, and the longest time of one.
 const ROUND_PAUSE: Duration = Duration::from_millis(400);
@@ -24,59 +25,60 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The time in which the replicas of a healed cluster may converge, as in the final reads.
 const CONVERGENCE_TIME: Duration = Duration::from_secs(10);
 
-impl Run<'_> {
+/// Checks the nodes that return from timed faults.
+pub(crate) struct Returns<'a> {
+    pub run: &'a RunState<'a>,
+    pub cluster: &'a Cluster,
+    pub clients: &'a Observers,
+}
+
+impl Returns<'_> {
     /// Has the markers read while a fault has just ended or a node gets them wrong, until `over` is set.
-    pub(super) fn check_returns(
-        &self,
-        cluster: &Cluster,
-        clients: &Observers,
-        faults: &ActiveFaults,
-        over: &Latch,
-    ) {
-        let mut pids = running(cluster);
+    pub(super) fn check(&self, faults: &ActiveFaults, over: &Latch) {
+        let mut pids = running(self.cluster);
         let mut has_wrong_markers = false;
         while !over.wait(ROUND_PAUSE) {
             if !has_wrong_markers && !faults.has_one_just_ended() {
                 continue;
             }
-            let now_running = running(cluster);
+            let now_running = running(self.cluster);
             for (&node, &pid) in &now_running {
                 if pids.insert(node, pid) != Some(pid) {
-                    clients.markers.locked().note_restart(node);
+                    self.clients.markers.locked().note_restart(node);
                 }
             }
             let nodes = Vec::from_iter(now_running.into_keys());
-            clients.markers.locked().begin_round(&nodes, nodes == cluster.serving_nodes());
+            self.clients.markers.locked().begin_round(&nodes, nodes == self.cluster.serving_nodes());
             let deadline = Instant::now() + ROUND_TIME_MAX;
-            while clients.markers.locked().is_reading() && Instant::now() < deadline && !over.is_set() {
+            while self.clients.markers.locked().is_reading() && Instant::now() < deadline && !over.is_set() {
                 std::thread::sleep(POLL_INTERVAL);
             }
-            has_wrong_markers = !clients.markers.locked().end_round().is_empty();
+            has_wrong_markers = !self.clients.markers.locked().end_round().is_empty();
         }
     }
 
     /// Waits while a node of the healed cluster has a gap in its data, and ends the faults if that lasts.
-    pub(super) fn await_gaps(&self, cluster: &Cluster, clients: &Observers) {
+    pub(super) fn await_gaps(&self) {
         let began = Instant::now();
         loop {
-            let mut nodes = clients.markers.locked().nodes_with_gaps();
-            nodes.retain(|node| cluster.supervisor().expected_nodes().contains(node));
+            let mut nodes = self.clients.markers.locked().nodes_with_gaps();
+            nodes.retain(|node| self.cluster.supervisor().expected_nodes().contains(node));
             let Some(&node) = nodes.first() else { return };
             if began.elapsed() >= CONVERGENCE_TIME {
-                self.end_faults_for_divergence(node);
+                end_faults_for_divergence(&self.run.session, node);
             }
-            if self.session.stop.wait(POLL_INTERVAL) {
+            if self.run.session.stop.wait(POLL_INTERVAL) {
                 return;
             }
         }
     }
+}
 
-    pub(crate) fn end_faults_for_divergence(&self, node: NodeId) {
-        let name = self.session.names.label(node);
-        let line = format!("{name} has recovered with other data than its peers, so the faults end here");
-        self.session.screen.say(&line);
-        self.session.stop.set();
-    }
+pub(crate) fn end_faults_for_divergence(session: &Session<'_>, node: NodeId) {
+    let name = session.names.label(node);
+    let line = format!("{name} has recovered with other data than its peers, so the faults end here");
+    session.screen.say(&line);
+    session.stop.set();
 }
 
 /// Returns the process of each node that runs and serves clients.

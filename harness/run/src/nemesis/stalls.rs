@@ -18,7 +18,7 @@ use ordeal_lab::stalls::{Budget, Findings, Staller, Tables};
 use ordeal_plan::FaultKind;
 use ordeal_results::artifacts::{Stall, StallCounts};
 
-use crate::Run;
+use crate::state::RunState;
 
 /// The interval at which new processes are found.
 const TICK: Duration = Duration::from_millis(100);
@@ -38,20 +38,25 @@ struct Log {
     findings: Findings,
 }
 
-impl Run<'_> {
+/// Stalls the threads of a cluster.
+pub(crate) struct FunctionStalls<'a> {
+    pub run: &'a RunState<'a>,
+    pub cluster: &'a Cluster,
+}
+
+impl FunctionStalls<'_> {
     /// Runs `faults`, and meanwhile stalls threads if the run asks for that.
-    pub(crate) fn with_stalls<T>(&self, cluster: &Cluster, faults: impl FnOnce() -> T) -> T {
-        let Some(budget) = cluster.stalls().budget() else { return faults() };
+    pub(crate) fn during<T>(&self, faults: impl FnOnce() -> T) -> T {
+        let Some(budget) = self.cluster.stalls().budget() else { return faults() };
         let (ready, over) = (Latch::new(), Latch::new());
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 let _ready = SetOnDrop(&ready);
-                self.session
-                    .report_error(self.stall(cluster, budget, &ready, &over).context("stall threads"));
+                self.run.session.report_error(self.stall(budget, &ready, &over).context("stall threads"));
             });
             let _over = SetOnDrop(&over);
             // Reading a large program takes seconds, which must not count as the run's time.
-            cluster
+            self.cluster
                 .supervisor()
                 .waits()
                 .during("the tables of the nodes' functions", || while !ready.wait(TICK) {});
@@ -60,12 +65,13 @@ impl Run<'_> {
     }
 
     /// Sets `ready` once the processes that run already have been inspected.
-    fn stall(&self, cluster: &Cluster, budget: &Budget, ready: &Latch, over: &Latch) -> anyhow::Result<()> {
-        let path = self.session.dir.stalls();
+    fn stall(&self, budget: &Budget, ready: &Latch, over: &Latch) -> anyhow::Result<()> {
+        let Self { run, cluster } = *self;
+        let path = run.session.dir.stalls();
         let file = File::create(&path).with_context(|| format!("create {}", path.display()))?;
         let (counts, total_ns, functions, findings) = Default::default();
         let mut log = Log { file, counts, total_ns, functions, findings };
-        let tables = Tables::new(&self.spec.options.stall_at);
+        let tables = Tables::new(&run.spec.options.stall_at);
         let nodes = cluster
             .all_nodes()
             .into_iter()
@@ -73,7 +79,7 @@ impl Run<'_> {
         let stallers = Vec::from_iter(
             nodes.map(|node| (node, Staller::new(cluster.stalls().tracer(node), &tables, budget))),
         );
-        let seed = derive(self.spec.settings().seed, Stream::Faults);
+        let seed = derive(run.spec.settings().seed, Stream::Faults);
         let result = std::thread::scope(|scope| {
             let tracers = Vec::from_iter(
                 stallers
@@ -87,14 +93,14 @@ impl Run<'_> {
                 staller.update(&cluster.processes().own_pids(*node), &mut rng, &mut log.findings);
             }
             while result.is_ok() && !over.is_set() && !tracers.iter().any(|tracer| tracer.is_finished()) {
-                let _calm = self.wants_quiet().then(|| budget.calm());
+                let _calm = run.wants_quiet().then(|| budget.calm());
                 budget.set_longest(self.longest_stall());
                 let said = log.findings.refusals.clone();
                 for (node, staller) in &stallers {
                     staller.update(&cluster.processes().own_pids(*node), &mut rng, &mut log.findings);
                 }
                 for reason in log.findings.refusals.difference(&said) {
-                    self.session.screen.say(&format!("note: no stalls in {}", printable(reason)));
+                    run.session.screen.say(&format!("note: no stalls in {}", printable(reason)));
                 }
                 ready.set();
                 over.wait(TICK);
@@ -106,7 +112,7 @@ impl Run<'_> {
             }
             result.and(self.write_stalls(&stallers, &mut log))
         });
-        self.coverage.locked().stalls = Some(StallCounts {
+        run.coverage.locked().stalls = Some(StallCounts {
             functions: log.functions.len(),
             total_ms: log.total_ns / 1_000_000,
             python_processes: log.findings.python_processes.len(),
@@ -118,10 +124,10 @@ impl Run<'_> {
     }
 
     fn longest_stall(&self) -> Duration {
-        let measured = self.coverage.locked().failover_ms.map(Duration::from_millis);
-        let options = &self.spec.options;
+        let measured = self.run.coverage.locked().failover_ms.map(Duration::from_millis);
+        let options = &self.run.spec.options;
         let longest = options.real_failover().or(measured).map(|time| time.saturating_mul(LONGEST_FAILOVERS));
-        let limit = self.session.system.capabilities().start_timeout / START_TIMEOUT_DIVISOR;
+        let limit = self.run.session.system.capabilities().start_timeout / START_TIMEOUT_DIVISOR;
         longest.unwrap_or_else(|| options.speed().to_real(LONGEST_DEFAULT)).min(limit)
     }
 
@@ -129,7 +135,7 @@ impl Run<'_> {
         let mut lines = String::new();
         for (node, staller) in stallers {
             for held in staller.take_log() {
-                let at_ns = nanos(held.since.saturating_duration_since(self.session.origin));
+                let at_ns = nanos(held.since.saturating_duration_since(self.run.session.origin));
                 let until_ns = at_ns + nanos(held.length);
                 let stall = Stall {
                     at_ns,

@@ -11,7 +11,7 @@ use ordeal_system::NodeRole;
 use ordeal_workload::Sample;
 
 use super::abilities::{Abilities, Ability};
-use super::{Check, LONG_WAIT};
+use super::{Check, LONG_WAIT, stall_limit};
 
 /// How long the nodes of a new cluster get to show what they can do, on top of the time of their start.
 const BASELINE_TIME: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ impl Check<'_> {
     pub(crate) fn take_baseline(mut self) -> anyhow::Result<()> {
         let wait = self.cluster.supervisor().waits().begin("the cluster to take a write");
         self.state.probes.connect(self.cluster, self.run.spec.settings(), Duration::ZERO)?;
-        let (nodes, limit) = (self.cluster.nodes(), self.run.stall_limit(self.cluster));
+        let (nodes, limit) = (self.cluster.nodes(), stall_limit(self.run, self.cluster));
         let serves = self.poll_until(nodes, nodes, limit, |check| check.survey.takes_writes);
         ensure!(serves || (self.give_up)(), "the cluster does not serve within {} s", limit.as_secs());
         wait.set("each node to answer its probes");

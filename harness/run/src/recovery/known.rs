@@ -63,7 +63,7 @@ impl Check<'_> {
             Some((node, ability)) => format!("{node} {}", ability.lack()),
             None => "the cluster takes no writes".to_owned(),
         };
-        let cause = if self.run.violation_seen().is_some() { "the violation" } else { "the night" };
+        let cause = if self.run.monitor.violation_seen().is_some() { "the violation" } else { "the night" };
         let message =
             format!("{obstacle} after {} s; {cause} cut the wait for recovery short", waited.as_secs());
         let session = &self.run.session;
@@ -82,7 +82,7 @@ impl Check<'_> {
 
     /// Returns the longest stall that is allowed, if the run need not wait in full.
     pub(super) fn wait_after_violation(&self, missing: &BTreeMap<NodeId, Ability>) -> Option<Duration> {
-        match (self.run.after_failure, self.run.violation_seen()) {
+        match (self.run.spec.guidance.after_failure, self.run.monitor.violation_seen()) {
             (AfterFailure::Finish, _) | (AfterFailure::Hurry, None) => return None,
             // To prove that a canary is stuck would say nothing about the real system.
             (AfterFailure::Stop, None) => {

@@ -12,7 +12,7 @@ mod probes;
 mod stall;
 
 use std::collections::BTreeMap;
-use std::sync::MutexGuard;
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use ordeal_base::node_id::NodeId;
@@ -30,8 +30,9 @@ use self::abilities::{Abilities, Ability};
 pub(super) use self::probes::client_setup;
 use self::probes::{Probes, Survey};
 pub(super) use self::stall::{STARVED_SHARE_MAX, StallClock, Times, Usage};
-use super::Run;
 use crate::nemesis::action_error::cause_of;
+use crate::session::Session;
+use crate::state::RunState;
 
 /// A cluster is stuck if nothing gets better for the longest of this time, so many failovers and so many starts.
 const STALL_MIN: Duration = Duration::from_secs(30);
@@ -44,9 +45,17 @@ const PAUSE_BOUNDS: (Duration, Duration) = (Duration::from_millis(5), Duration::
 /// A wait is long after this time: it is announced, and the clients slow down.
 const LONG_WAIT: Duration = Duration::from_secs(3);
 
-/// The state of the check, from one healing to the next.
+/// What a run knows about the recovery of its cluster.
 #[derive(Default)]
 pub(super) struct Recovery {
+    state: Mutex<State>,
+    /// The progress line during a long wait. It has its own lock, because a check holds the other one while it waits.
+    waiting_for: Mutex<Option<String>>,
+}
+
+/// The state of the check, from one healing to the next.
+#[derive(Default)]
+struct State {
     probes: Probes,
     baseline: Abilities,
     /// Whether the workload's writes succeeded before the first fault.
@@ -63,12 +72,12 @@ pub(super) struct Recovery {
 
 /// One use of the check.
 pub(super) struct Check<'a> {
-    run: &'a Run<'a>,
+    run: &'a RunState<'a>,
     cluster: &'a Cluster,
     /// The workload's clients, while they run.
     clients: Option<&'a Observers>,
     give_up: &'a dyn Fn() -> bool,
-    state: MutexGuard<'a, Recovery>,
+    state: MutexGuard<'a, State>,
     survey: Survey,
     since: Instant,
     /// How long the faults lasted. Retries back off, so reconnecting may take as long.
@@ -77,78 +86,44 @@ pub(super) struct Check<'a> {
 
 impl Recovery {
     pub(super) fn is_down(&self) -> bool {
-        self.is_down
+        self.state.locked().is_down
     }
 
     pub(super) fn was_cut_short(&self) -> bool {
-        self.was_cut_short
+        self.state.locked().was_cut_short
     }
 
-    pub(super) fn unchecked_nodes(&self) -> &[NodeId] {
-        &self.unchecked_nodes
+    pub(super) fn unchecked_nodes(&self) -> Vec<NodeId> {
+        self.state.locked().unchecked_nodes.clone()
+    }
+
+    /// Returns the progress line of a long wait, while one lasts.
+    pub(super) fn waiting_for(&self) -> Option<String> {
+        self.waiting_for.locked().clone()
+    }
+
+    /// Disconnects the probes, and forgets what they have seen.
+    pub(super) fn reset(&self) {
+        *self.state.locked() = State::default();
     }
 }
 
-impl Run<'_> {
+impl<'a> Check<'a> {
     /// Begins a check of a cluster that has just been healed.
-    pub(super) fn recovery<'a>(
-        &'a self,
+    pub(super) fn begin(
+        run: &'a RunState<'a>,
         cluster: &'a Cluster,
         clients: Option<&'a Observers>,
         give_up: &'a dyn Fn() -> bool,
     ) -> Check<'a> {
-        let state = self.recovery.locked();
+        let state = run.recovery.state.locked();
         if let Some(clients) = clients.filter(|_| state.baseline.count(Ability::Serves) > 0) {
             clients.service.watch(&cluster.serving_nodes());
         }
         let (survey, since) = (state.probes.begin(clients), Instant::now());
-        Check { run: self, cluster, clients, give_up, state, survey, since, outage: Duration::ZERO }
+        Check { run, cluster, clients, give_up, state, survey, since, outage: Duration::ZERO }
     }
 
-    /// Returns how long a healed cluster may go without progress.
-    pub(super) fn stall_limit(&self, cluster: &Cluster) -> Duration {
-        let measured = self.coverage.locked().failover_ms.map(Duration::from_millis);
-        let failover = self.spec.options.failover.max(measured).unwrap_or_default();
-        let declared = cluster.system().capabilities().recovery_timeout.unwrap_or_default();
-        STALL_MIN
-            .max(declared)
-            .max(failover.saturating_mul(STALL_FAILOVERS))
-            .max(STALL_STARTS * cluster.supervisor().start_time())
-    }
-
-    /// Reports crashes and restarts their nodes. Returns whether enough of the cluster is left to go on.
-    pub(super) fn supervise(&self, cluster: &Cluster, is_healed: bool) -> bool {
-        let session = &self.session;
-        session.report_crashes(cluster);
-        if !session.system.capabilities().recovers {
-            return cluster.processes().crashed().is_empty();
-        }
-        // A signal to the harness may have stopped the nodes too.
-        if !session.interrupt.is_requested()
-            && let Err(error) = cluster.supervisor().restart_failed(is_healed)
-        {
-            session.report(Problem::of(cause_of(&error), explain(&error)));
-        }
-        // An exit that the system file allows is no crash, but a node that does nothing else has not recovered.
-        for node in cluster.supervisor().lost() {
-            let has_crashed = cluster.processes().crashes().iter().any(|crash| crash.node == node);
-            if cluster.supervisor().keeps_exiting(node) && !has_crashed && !session.has_problem(Cause::SetUp)
-            {
-                session
-                    .report_stuck(Some(node), format!("{node} did not recover: it exits after each start"));
-            }
-        }
-        cluster.supervisor().has_quorum()
-    }
-
-    /// Returns whether the cluster must serve, although it may have lost nodes.
-    pub(super) fn must_serve(&self, cluster: &Cluster) -> bool {
-        cluster.supervisor().lost().is_empty()
-            || (cluster.supervisor().has_quorum() && self.session.system.capabilities().fails_over)
-    }
-}
-
-impl Check<'_> {
     /// Allows for faults that lasted this long.
     pub(super) fn after(mut self, outage: Duration) -> Self {
         self.outage = outage;
@@ -178,7 +153,7 @@ impl Check<'_> {
         self.survey.progress = Instant::now();
         let (began, mut clock) = (Instant::now(), StallClock::default());
         while !(self.give_up)() {
-            self.run.supervise(self.cluster, true);
+            supervise(&self.run.session, self.cluster, true);
             let nodes = self.cluster.supervisor().expected_nodes();
             self.poll(&nodes, &self.nodes_to_read(if all_nodes { &nodes } else { &[] }));
             let mut missing = self.missing(&nodes);
@@ -309,15 +284,14 @@ impl Check<'_> {
     fn limit(&self, nodes: &[NodeId], missing: &BTreeMap<NodeId, Ability>) -> Duration {
         let is_new = |node: &NodeId| self.survey.pids.get(node) != self.state.pids.get(node);
         let is_booting = |(node, ability): (&NodeId, &Ability)| is_new(node) && *ability <= Ability::Listens;
-        if !self.survey.takes_writes && !self.run.must_serve(self.cluster) && !missing.iter().any(is_booting)
-        {
+        if !self.survey.takes_writes && !must_serve(self.cluster) && !missing.iter().any(is_booting) {
             return if nodes.is_empty() {
                 Duration::ZERO
             } else {
                 LONG_WAIT + 2 * self.cluster.supervisor().start_time()
             };
         }
-        let stall = self.run.stall_limit(self.cluster).max(2 * self.outage);
+        let stall = stall_limit(self.run, self.cluster).max(2 * self.outage);
         // Nodes wait for each other, so one that starts may hold up the rest.
         if nodes.iter().any(is_new) {
             stall.max(self.cluster.system().capabilities().start_timeout)
@@ -348,7 +322,7 @@ impl Check<'_> {
         };
         if !self.survey.takes_writes {
             self.state.is_down = true;
-            if self.run.must_serve(self.cluster) {
+            if must_serve(self.cluster) {
                 report(None, describe_outage(missing, limit));
             }
             return false;
@@ -395,9 +369,9 @@ impl Check<'_> {
         let line = format!("{line} ({stall} of at most {limit} s without progress{starved})");
         // Until then, another thread shows the progress.
         if self.run.session.stop.is_set() {
-            self.run.session.screen.progress(|| self.run.noting_violation(line.clone()));
+            self.run.session.screen.progress(|| self.run.monitor.noting_violation(line.clone()));
         }
-        *self.run.waiting_for.locked() = Some(line);
+        *self.run.recovery.waiting_for.locked() = Some(line);
     }
 
     /// Returns the first node for which the check waits, or `None` if it waits only for the cluster to take writes.
@@ -418,6 +392,45 @@ impl Check<'_> {
     }
 }
 
+/// Returns how long a healed cluster may go without progress.
+pub(super) fn stall_limit(run: &RunState<'_>, cluster: &Cluster) -> Duration {
+    let measured = run.coverage.locked().failover_ms.map(Duration::from_millis);
+    let failover = run.spec.options.failover.max(measured).unwrap_or_default();
+    let declared = cluster.system().capabilities().recovery_timeout.unwrap_or_default();
+    STALL_MIN
+        .max(declared)
+        .max(failover.saturating_mul(STALL_FAILOVERS))
+        .max(STALL_STARTS * cluster.supervisor().start_time())
+}
+
+/// Reports crashes and restarts their nodes. Returns whether enough of the cluster is left to go on.
+pub(super) fn supervise(session: &Session<'_>, cluster: &Cluster, is_healed: bool) -> bool {
+    session.report_crashes(cluster);
+    if !session.system.capabilities().recovers {
+        return cluster.processes().crashed().is_empty();
+    }
+    // A signal to the harness may have stopped the nodes too.
+    if !session.interrupt.is_requested()
+        && let Err(error) = cluster.supervisor().restart_failed(is_healed)
+    {
+        session.report(Problem::of(cause_of(&error), explain(&error)));
+    }
+    // An exit that the system file allows is no crash, but a node that does nothing else has not recovered.
+    for node in cluster.supervisor().lost() {
+        let has_crashed = cluster.processes().crashes().iter().any(|crash| crash.node == node);
+        if cluster.supervisor().keeps_exiting(node) && !has_crashed && !session.has_problem(Cause::SetUp) {
+            session.report_stuck(Some(node), format!("{node} did not recover: it exits after each start"));
+        }
+    }
+    cluster.supervisor().has_quorum()
+}
+
+/// Returns whether the cluster must serve, although it may have lost nodes.
+pub(super) fn must_serve(cluster: &Cluster) -> bool {
+    cluster.supervisor().lost().is_empty()
+        || (cluster.supervisor().has_quorum() && cluster.system().capabilities().fails_over)
+}
+
 fn describe_outage(missing: &BTreeMap<NodeId, Ability>, limit: Duration) -> String {
     let mut reason = format!("the cluster did not serve again within {} s", limit.as_secs());
     for (node, ability) in missing {
@@ -430,7 +443,7 @@ fn describe_outage(missing: &BTreeMap<NodeId, Ability>, limit: Duration) -> Stri
 
 impl Drop for Check<'_> {
     fn drop(&mut self) {
-        *self.run.waiting_for.locked() = None;
+        *self.run.recovery.waiting_for.locked() = None;
         if let Some(clients) = self.clients {
             clients.service.watch(&[]);
             clients.trickle(false);

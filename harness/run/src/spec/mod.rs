@@ -31,6 +31,7 @@ use ordeal_plan::entry::kinds_of;
 use ordeal_plan::{Entry, Fault, KindSet, LeftOut, Options, Plan, Settings};
 use ordeal_results::artifacts::RunResult;
 use ordeal_results::artifacts::require::Requirement;
+use ordeal_system::NodeRole;
 
 pub use self::adapter::{Adapter, Target};
 pub use self::file::FileAdapter;
@@ -121,12 +122,12 @@ impl TestSpec {
 
     /// Runs the test in this process.
     pub fn run(&self, choice: Choice, screen: &Screen) -> anyhow::Result<RunResult> {
-        Ok(crate::execute_here(self, choice, screen, None)?.result)
+        Ok(crate::perform::execute(self, choice, screen, None)?.result)
     }
 
     /// Like [`TestSpec::run`], but leaves a cluster that has failed up, with its files in the empty directory `dir`.
     pub fn run_and_keep_up(&self, choice: Choice, screen: &Screen, dir: &Path) -> anyhow::Result<Finished> {
-        crate::execute_here(self, choice, screen, Some(dir))
+        crate::perform::execute(self, choice, screen, Some(dir))
     }
 
     pub fn settings(&self) -> &Settings {
@@ -142,6 +143,11 @@ impl TestSpec {
             auto_time: self.options.auto_time,
             ..Options::of(&self.settings).over(self.options.clone())
         }
+    }
+
+    /// Returns the kinds that both the run and a role allow.
+    pub(crate) fn kinds_on(&self, role: &NodeRole) -> KindSet {
+        self.kinds.intersection(role.kinds())
     }
 
     /// Returns the file system that the faults and triggers need.

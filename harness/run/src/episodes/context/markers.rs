@@ -10,6 +10,7 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 
 use super::Context;
+use crate::nemesis::returns::end_faults_for_divergence;
 
 /// One round of reads may take this share of the failover time, or the time below if that is longer.
 const ROUND_FAILOVERS: f64 = 0.3;
@@ -33,7 +34,7 @@ impl Context<'_> {
         if let Some(&node) =
             self.divergent_nodes(&self.cluster.supervisor().expected_nodes(), CONVERGENCE_TIME).first()
         {
-            self.run.end_faults_for_divergence(node);
+            end_faults_for_divergence(&self.run.session, node);
         }
     }
 

@@ -39,9 +39,11 @@ use self::failover::Failover;
 use self::leaders::Leaders;
 use self::roles::{settings_of, timed_role};
 use self::time::{Allowance, Clock, Deadline};
-use crate::Run;
+use crate::jobs::JobWaits;
 use crate::nemesis::action_error::ScheduleError;
 use crate::nemesis::injector::Injector;
+use crate::recovery::Check;
+use crate::state::RunState;
 
 /// Failover times to wait for something that is expected to happen.
 pub(super) const TIMEOUT_FAILOVERS: f64 = 4.0;
@@ -105,7 +107,7 @@ pub(crate) struct Findings {
 /// with an error. One that has no effect this time is recorded, and the episode then has not *reached* its goal.
 /// A run is weak if an episode of yours never did.
 pub struct Context<'a> {
-    pub(super) run: &'a Run<'a>,
+    pub(super) run: &'a RunState<'a>,
     pub(super) cluster: &'a Cluster,
     /// The clients of all workloads, and the handle on those of the first.
     pub(super) load: &'a dyn Clients,
@@ -170,7 +172,7 @@ pub struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(super) fn new(
-        run: &'a Run<'a>,
+        run: &'a RunState<'a>,
         cluster: &'a Cluster,
         load: &'a dyn Clients,
         now_ns: &'a (dyn Fn() -> u64 + Sync),
@@ -222,7 +224,7 @@ impl<'a> Context<'a> {
             failover: Failover::new(
                 run.spec.options.real_failover(),
                 fails_over,
-                run.time_scale(),
+                run.timing.scale,
                 cluster.clocks().speed(),
             ),
             leaders: leaders_by_role[role_index].clone(),
@@ -365,15 +367,21 @@ impl<'a> Context<'a> {
         self.end_conditions();
         let (run, before) = (self.run, self.clients.writes());
         // The clients notice the end of an outage sooner than a probe that has to time out.
-        let left =
-            run.time().saturating_sub(self.elapsed()).min(run.time_scale()).div_duration_f64(self.failover());
+        let left = run
+            .timing
+            .time
+            .saturating_sub(self.elapsed())
+            .min(run.timing.scale)
+            .div_duration_f64(self.failover());
         let limit = if self.capabilities.recovers { TIMEOUT_FAILOVERS } else { left.max(TIMEOUT_FAILOVERS) };
         self.allow(self.failover().mul_f64(2.0 * limit));
         let target = before + self.writes_max().min(3);
         let _ = self.until(limit, || (self.clients.writes() >= target).then_some(()));
         let give_up = || run.session.stop.is_set() || !run.monitor.violations().is_empty();
-        let mut check = run.recovery(self.cluster, Some(self.clients), &give_up).after(self.began.elapsed());
-        if !check.require(true) || !run.await_next_job(self.cluster, self.began.elapsed(), &give_up) {
+        let mut check =
+            Check::begin(run, self.cluster, Some(self.clients), &give_up).after(self.began.elapsed());
+        let jobs = JobWaits { run, cluster: self.cluster };
+        if !check.require(true) || !jobs.await_next(self.began.elapsed(), &give_up) {
             run.session.stop.set();
             return Err(Halt::NotReached);
         }
@@ -392,7 +400,7 @@ impl<'a> Context<'a> {
     /// Returns whether a node is soon seen to work, while other faults may last.
     pub(super) fn has_recovered(&self, node: NodeId) -> bool {
         let give_up = || self.run.session.stop.is_set() || self.time_left().is_zero();
-        let check = self.run.recovery(self.cluster, Some(self.clients), &give_up);
+        let check = Check::begin(self.run, self.cluster, Some(self.clients), &give_up);
         let limit = self.failover().mul_f64(TIMEOUT_FAILOVERS).max(self.timer(RECOVERY_TIME_MIN));
         // The check needs a few writes. The full load would let the nodes that are away fall far behind. It ends the trickle.
         if self.conditions.load == LoadLevel::Reads {

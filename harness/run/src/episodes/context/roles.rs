@@ -43,7 +43,7 @@ impl<'a> Context<'a> {
 
     /// Returns the kinds that may hit the role under attack.
     pub fn kinds(&self) -> KindSet {
-        self.run.kinds_on(self.role())
+        self.run.spec.kinds_on(self.role())
     }
 
     /// Returns whether other roles connect to the role, and have no replica to turn to.
@@ -74,7 +74,7 @@ impl<'a> Context<'a> {
         let borrowed = Failover::new(
             Some(self.failover()),
             is_possible,
-            self.run.time_scale(),
+            self.run.timing.scale,
             self.cluster.clocks().speed(),
         );
         let failover = std::mem::replace(&mut self.failover, borrowed);

@@ -100,8 +100,8 @@ impl Context<'_> {
 
     /// Sets the deadline to `time` from now, as far as the run's time allows.
     pub(crate) fn allow(&mut self, time: Duration) {
-        let end = if self.allowance.is_extension { self.run.time_limit() } else { self.run.time() };
-        let latest = self.allowance.must_fit.then(|| end + self.run.time_scale() / OVERRUN_DIVISOR);
+        let end = if self.allowance.is_extension { self.run.timing.limit } else { self.run.timing.time };
+        let latest = self.allowance.must_fit.then(|| end + self.run.timing.scale / OVERRUN_DIVISOR);
         self.deadline = Deadline { at: self.now() + time, latest };
     }
 
@@ -119,7 +119,7 @@ impl Context<'_> {
     pub(crate) fn renew(&mut self) {
         let unit = self.failover();
         let usual =
-            (unit * BUDGET.0 + BUDGET.1).min((self.run.time_scale() / 4).max(BUDGET_MIN).max(3 * unit));
+            (unit * BUDGET.0 + BUDGET.1).min((self.run.timing.scale / 4).max(BUDGET_MIN).max(3 * unit));
         let usual = usual + unit.mul_f64(STRETCHED_FAILOVERS * (self.conditions.stretch() - 1.0).max(0.0));
         // A schedule that was shrunk has a shorter time, which must not cut its episodes short.
         let usual = usual.max(self.allowance.recorded);
@@ -135,7 +135,7 @@ impl Context<'_> {
 
     /// Returns the time that is left for each of the fault kinds that are waiting, if any are.
     pub fn share(&self) -> Option<Duration> {
-        self.allowance.share(self.run.time().saturating_sub(self.elapsed()))
+        self.allowance.share(self.run.timing.time.saturating_sub(self.elapsed()))
     }
 }
 

@@ -19,6 +19,7 @@ use crate::nemesis::action_error::ScheduleError;
 use crate::nemesis::active::ActiveFaults;
 use crate::nemesis::admin::{CHANGE_TIMEOUT, Changes, restore};
 use crate::nemesis::target::FaultTarget;
+use crate::recovery::stall_limit;
 
 /// How long a healed cluster may take to finish a change.
 pub(super) const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -75,7 +76,7 @@ fn replace_member(cx: &mut Context<'_>) -> Step {
 /// Heals the cluster, and requires that a request which has worked before can finish again.
 fn require_again(cx: &mut Context<'_>, name: &str, mut request: impl FnMut() -> Result<(), String>) -> Step {
     cx.recover_midway()?;
-    let deadline = cx.now() + cx.run.stall_limit(cx.cluster);
+    let deadline = cx.now() + stall_limit(cx.run, cx.cluster);
     // The request may need every node.
     while cx.cluster.supervisor().expected_nodes() == cx.cluster.nodes()
         && let Err(error) = request()

@@ -14,6 +14,7 @@ use ordeal_system::Contact;
 use super::super::context::{Context, Halt, Step};
 use super::admin::{contact, report_stuck, restore_members};
 use crate::nemesis::action_error::ScheduleError;
+use crate::recovery::stall_limit;
 
 /// The failover times for which a request is tried while other faults last.
 const ATTEMPT_FAILOVERS: f64 = 2.0;
@@ -117,7 +118,7 @@ impl Removal {
         let mut contact = contact(cx, ATTEMPT_FAILOVERS);
         contact.deadline = match demand {
             Demand::Attempt => contact.deadline.max(ATTEMPT_TIME_MIN),
-            Demand::Require => cx.run.stall_limit(cx.cluster).max(cx.capabilities.start_timeout),
+            Demand::Require => stall_limit(cx.run, cx.cluster).max(cx.capabilities.start_timeout),
         };
         let writes = cx.clients.writes();
         let Err(error) = cx.with_all_writers(|| change(&contact)) else { return Ok(()) };

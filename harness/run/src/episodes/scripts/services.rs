@@ -160,7 +160,7 @@ fn outage_length(cx: &Context<'_>, fraction: f64) -> Duration {
         longest = longest.max(OUTAGE_FAILOVERS.1 * cx.failover());
         divisor = RUN_DIVISORS.1;
     }
-    let longest = longest.min(cx.run.time_scale() / divisor).min(cx.share().unwrap_or(longest).max(shortest));
+    let longest = longest.min(cx.run.timing.scale / divisor).min(cx.share().unwrap_or(longest).max(shortest));
     let shortest = shortest.min(longest);
     shortest.mul_f64(longest.div_duration_f64(shortest).powf(fraction))
 }

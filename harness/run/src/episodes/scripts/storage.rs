@@ -26,7 +26,7 @@ pub(crate) fn power_after_ack(cx: &mut Context<'_>) -> Step {
 pub fn restart_all(cx: &mut Context<'_>) -> Step {
     // Another role takes part if it allows the same crashes.
     let allows = |&node: &NodeId, kind: FaultKind| {
-        !cx.allows(kind) || cx.run.kinds_on(cx.cluster.role_of(node)).can_inject(kind)
+        !cx.allows(kind) || cx.run.spec.kinds_on(cx.cluster.role_of(node)).can_inject(kind)
     };
     let nodes = cx.cluster.nodes().iter().copied();
     let nodes =

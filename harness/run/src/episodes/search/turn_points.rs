@@ -93,7 +93,7 @@ pub(super) fn fault(cx: &Context<'_>, hit: &Hit, severity: Severity, rng: &mut P
             ends.push((peer, Victims::PEER, 1.0));
         }
         for (node, victims, weight) in ends {
-            let kinds = cx.run.kinds_on(cx.cluster.role_of(node));
+            let kinds = cx.run.spec.kinds_on(cx.cluster.role_of(node));
             if kinds.contains(FaultKind::Kill) || (victims == Victims::IT && cx.allows(FaultKind::Kill)) {
                 faults.push((Fault::kill(victims.clone()), weight));
             }

@@ -207,7 +207,7 @@ impl Chooser {
             1..=SHORT_LOG_MAX => one_of(SHORT_LOG_FILLED, &mut rng),
             _ => one_of(FILLED, &mut rng),
         };
-        let has_few_steps = cx.failover.is_known() && cx.run.time_scale() < FEW_FAILOVERS * cx.failover();
+        let has_few_steps = cx.failover.is_known() && cx.run.timing.scale < FEW_FAILOVERS * cx.failover();
         let exiles = if has_few_steps { EXILES_IN_FEW_STEPS } else { EXILES };
         let mut chooser = Chooser {
             fill_probability,
