@@ -9,10 +9,10 @@ use ordeal_results::artifacts::FaultTable;
 use ordeal_system::NodeRole;
 use rand::seq::IndexedRandom;
 
-use super::catalogue::{cell_kind, main_kind, needs_failover};
-use super::context::Context;
+use super::catalogue::{cell_kind, has, main_kind};
 use super::context::names::{LONG_OUTAGE, WALK};
 use super::context::roles::timed_role;
+use super::context::{Context, Property};
 use super::order::is_replicated;
 use super::scheduler::Gain;
 use super::scope::Scope;
@@ -64,8 +64,8 @@ impl<'a> Context<'a> {
 
         // 2. Collect the roles that can take the episode now.
         let scope = Scope { settings: self.run.spec.settings(), kinds: self.run.spec.kinds, roles };
-        let is_measuring =
-            self.failover.needs_measurement() && (needs_failover(&planned.name) || planned.name == WALK);
+        let is_measuring = self.failover.needs_measurement()
+            && (has(&planned.name, Property::NeedsFailover) || planned.name == WALK);
         let is_graceful = cell_kind(episode).is_some_and(FaultKind::is_graceful);
         let mut attacks = Vec::new();
         for position in scope.candidates(&planned.name, episode) {

@@ -20,6 +20,7 @@ mod scheduler;
 mod scope;
 mod scripts;
 mod search;
+mod sequence;
 mod upgrade;
 
 use std::time::{Duration, Instant};
@@ -69,7 +70,7 @@ pub(super) fn run(
 ) -> Result<(), ScheduleError> {
     let session = &run.session;
     let now_ns = || session.now_ns();
-    let mut cx = Context::new(run, cluster, load, &now_ns, start);
+    let mut cx = Context::new(run, cluster, load, &now_ns, start, catalogue::find_phase);
     cx.recall_failover();
     let clients = load.observers();
     let mut plan = episodes(&run.spec.entries);
@@ -192,6 +193,7 @@ fn run_one(
     let name = planned.name.as_str();
     let seed = planned.seed.wrapping_add(turn.repetition);
     cx.name = name.to_owned();
+    cx.properties = catalogue::properties(name);
     cx.given = planned.sequence.clone();
     cx.given.conditions.role = None;
     let body = |cx: &mut Context<'_>| {

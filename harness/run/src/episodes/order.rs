@@ -20,14 +20,14 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
-use super::catalogue::{self, cell_kind, find, main_kind};
-use super::context::names::{GROW, LONG_OUTAGE, WALK, strikes_calls};
+use super::catalogue::{self, cell_kind, find, has, main_kind};
+use super::context::Property::{MeasuresFailover, Redundant, StrikesCalls};
+use super::context::names::{GROW, LONG_OUTAGE, WALK};
 use super::scope::{Scope, action_episodes};
 
 /// A plan has one episode for each such interval, which is more than can run.
 const EPISODE_MS_MIN: u64 = 250;
-/// The episodes that measure the failover time, and the one that does so if they cannot run.
-const MEASURING: [&str; 2] = ["depose-leader", "paused-leader"];
+/// The episode that measures the failover time if those that are meant for it cannot run.
 const CRASH: &str = "crash-leader";
 /// The episodes that find most in a new system: the loss of the leader, a partition, and a crash of all nodes.
 const BASICS: [&str; 4] = [CRASH, "crash-node", "partition", "restart-all"];
@@ -37,8 +37,6 @@ const FOCUS: usize = 3;
 const FOCUS_WALKS: [usize; 6] = [0, 3, 12, 12, 24, 24];
 /// The same in a replicated system, where the order of faults matters most.
 const REPLICATED_WALKS: [usize; 6] = [1, 6, 12, 24, 24, 24];
-/// Such a run draws these only if `--nemesis` names them. Runs without them catch their mutants too.
-const NOT_DRAWN: [&str; 4] = ["competing-candidates", "stale-candidate", "swap-quorum", "late-acks"];
 const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
 const FURTHER_ROLE_TIME: Duration = Duration::from_secs(10);
 
@@ -78,7 +76,7 @@ pub(super) fn is_replicated(roles: &[NodeRole]) -> bool {
 
 /// Returns whether a focused plan may have this episode at its start only to measure the failover time.
 pub(super) fn is_measurement(name: &str) -> bool {
-    MEASURING.contains(&name) || name == CRASH
+    has(name, MeasuresFailover) || name == CRASH
 }
 
 /// Returns whether `--first` accepts a name.
@@ -129,7 +127,7 @@ impl Planner<'_> {
             round.shuffle(&mut rng);
             let mut candidates = round.clone();
             if options.nemesis.is_empty() {
-                candidates.retain(|name| !NOT_DRAWN.contains(name));
+                candidates.retain(|name| !has(name, Redundant));
             }
             let walks = if is_replicated(&roles) { REPLICATED_WALKS } else { FOCUS_WALKS };
             let focused = focus(&candidates, walks[rng.random_range(0..walks.len())]);
@@ -146,7 +144,7 @@ impl Planner<'_> {
             let opens_with_walk = opening.is_empty() && focused.contains(&WALK);
             if measures
                 && !opens_with_walk
-                && let Some(name) = first_among(&round, &MEASURING).or(first_among(&round, &[CRASH]))
+                && let Some(name) = first_measurement(&round)
             {
                 opening.insert(0, name);
             }
@@ -238,8 +236,8 @@ impl Opening<'_, '_> {
         true
     }
 
-    fn place_any(&mut self, names: &[&str]) -> bool {
-        self.place(|name| names.contains(&name))
+    fn place_named(&mut self, wanted: &str) {
+        self.place(|name| name == wanted);
     }
 }
 
@@ -257,10 +255,10 @@ fn open(
 
     // 1. The measurement of the failover time. A crash needs no timing, so it sometimes comes before that.
     if rng.random_ratio(1, 3) && measures {
-        opening.place_any(&[CRASH]);
+        opening.place_named(CRASH);
     }
-    if measures && !opening.place_any(&MEASURING) {
-        opening.place_any(&[CRASH]);
+    if measures && !opening.place(|name| has(name, MeasuresFailover)) {
+        opening.place_named(CRASH);
     }
 
     // 2. The user's choices, and the basic episodes. Several roles get an order of their own.
@@ -269,7 +267,7 @@ fn open(
     }
     if has_one_role {
         for name in BASICS {
-            opening.place_any(&[name]);
+            opening.place_named(name);
         }
     }
 
@@ -280,7 +278,7 @@ fn open(
             if kind.family() != family || !is_standard(kind) {
                 continue;
             }
-            if kind == FaultKind::Power && opening.place(strikes_calls) {
+            if kind == FaultKind::Power && opening.place(|name| has(name, StrikesCalls)) {
                 continue;
             }
             opening.place(|name| find(name).and_then(cell_kind) == Some(kind));
@@ -290,7 +288,7 @@ fn open(
 
     // 4. In half of the plans, a long outage while there is still time for it.
     if rng.random() {
-        opening.place_any(&[LONG_OUTAGE]);
+        opening.place_named(LONG_OUTAGE);
     }
     start..end
 }
@@ -371,8 +369,9 @@ fn focus<'a>(round: &[&'a str], walks: usize) -> Vec<&'a str> {
     chosen
 }
 
-fn first_among<'a>(round: &[&'a str], names: &[&str]) -> Option<&'a str> {
-    round.iter().copied().find(|name| names.contains(name))
+fn first_measurement<'a>(round: &[&'a str]) -> Option<&'a str> {
+    let mut names = round.iter().copied();
+    names.clone().find(|name| has(name, MeasuresFailover)).or_else(|| names.find(|name| *name == CRASH))
 }
 
 /// Returns whether `wanted` is the name of an episode, or that of its base kind. Any other kind's episode has its name.
@@ -442,7 +441,7 @@ mod tests {
                     .into_iter()
                     .map(|entry| entry.episode().unwrap().name.clone()),
             );
-            assert!(names[..2].iter().any(|name| MEASURING.contains(&name.as_str())), "{names:?}");
+            assert!(names[..2].iter().any(|name| has(name, MeasuresFailover)), "{names:?}");
             assert!(names[..3].contains(&options.first[0]), "{names:?}");
             for basic in [CRASH, "partition", "restart-all"] {
                 assert!(names[..5].iter().any(|name| name == basic), "{names:?}");
@@ -461,7 +460,7 @@ mod tests {
         let has_one = |seed, options: &Options| {
             let settings = Options::default().settings_for(seed, FaultKind::families().collect::<Vec<_>>());
             let plan = draw(&settings, options, &Capabilities::default(), false);
-            plan.iter().any(|entry| NOT_DRAWN.contains(&entry.episode().unwrap().name.as_str()))
+            plan.iter().any(|entry| has(&entry.episode().unwrap().name, Redundant))
         };
         let focused = Options { vary: vec![Variation::All], ..Options::default() };
         let names = vec!["swap-quorum".to_owned()];
@@ -527,7 +526,7 @@ mod tests {
             let settings = Options::default().settings_for(seed, FaultKind::families().collect::<Vec<_>>());
             let plan = draw(&settings, &options, &Capabilities::default(), false);
             let names = Vec::from_iter(plan.iter().map(|planned| planned.episode().unwrap().name.clone()));
-            assert!(MEASURING.contains(&&*names[0]) && names[1] == "figure-8", "{names:?}");
+            assert!(has(&names[0], MeasuresFailover) && names[1] == "figure-8", "{names:?}");
             let set = std::collections::BTreeSet::from_iter(names[2..].iter().cloned());
             assert_eq!(set.iter().filter(|name| *name != WALK).count(), FOCUS, "{set:?}");
             sets.insert(set);

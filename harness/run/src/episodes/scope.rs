@@ -7,11 +7,12 @@ use ordeal_plan::definition::KindEpisode;
 use ordeal_plan::{Definition, Entry, FaultKind, KindSet, PlannedEpisode, Settings, has_episodes};
 use ordeal_system::{Capabilities, NodeRole};
 
-use super::catalogue::{self, further_needs, needs_failover, replaces_failover};
-use super::context::names::{ACTION_PREFIX, CUT_ROLES, FLAKY_LINKS};
+use super::catalogue::{self, further_needs, has};
+use super::context::Property;
+use super::context::names::{ACTION_PREFIX, CUT_ROLES};
 use super::context::roles::{script_settings, settings_of};
 use super::scripts::{Nemesis, fits};
-use super::search::sequence::check_sequence;
+use super::sequence::check_sequence;
 
 /// The settings, the fault kinds and the roles of a run.
 pub(super) struct Scope<'a> {
@@ -95,14 +96,14 @@ impl Scope<'_> {
         // A role gets either the episodes that seek a failover, or their replacements. On fewer than three nodes, the
         // former only take away the node that serves.
         let has_failover = if role.nodes.len() >= 3 { role.fails_over } else { role.serves_clients };
-        if has_failover { !replaces_failover(name) } else { !needs_failover(name) }
+        !has(name, if has_failover { Property::ReplacesFailover } else { Property::NeedsFailover })
     }
 
     /// Returns whether a role has the nodes for an episode, and both it and the run allow the episode's faults.
     fn is_allowed(&self, name: &str, episode: &dyn Nemesis, role: &NodeRole) -> bool {
         let mut settings = settings_of(role, self.settings, self.kinds);
         // A node that is alone in its role still has links.
-        if [CUT_ROLES, FLAKY_LINKS].contains(&name) || declared_by_kind(name).is_some() {
+        if has(name, Property::OfLinks) || declared_by_kind(name).is_some() {
             settings.nodes = self.settings.nodes;
         }
         // A fault that hits no node needs only some role to allow it.

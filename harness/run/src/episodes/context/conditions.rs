@@ -14,8 +14,8 @@ use ordeal_workload::Demand;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::names::{COMPOSE, LONG_OUTAGE, SLOW_CLOCK, WALK, strikes_calls};
-use super::{Context, Step};
+use super::names::{COMPOSE, LONG_OUTAGE, SLOW_CLOCK, WALK};
+use super::{Context, Property, Step};
 
 const PROBABILITY: f64 = 0.3;
 const QUIET_WALK_PROBABILITY: f64 = 0.6;
@@ -24,7 +24,6 @@ const LEVELS: &[LoadLevel] = &[Reads, Reads, Writes, Writes, Silence];
 /// Those for the episodes that look for stale reads, which get them more often. Writes keep correcting a node that holds
 /// old beliefs.
 const IDLE_LEVELS: &[LoadLevel] = &[Reads, Silence];
-const STALE_READS: [&str; 2] = [SLOW_CLOCK, "paused-leader"];
 /// Waits are between a quarter and eight times as long.
 const STRETCH_DOUBLINGS: std::ops::Range<f64> = -2.0..3.0;
 /// The slowest sync, as a share of the failover time and of the operation timeout.
@@ -63,13 +62,14 @@ impl Context<'_> {
                 .map(|variation| rng.random_bool(PROBABILITY) && self.run.spec.options.varies(variation));
         let is_repeat = self.run.coverage.locked().episodes.iter().any(|it| it.name == self.name);
         let [load, waits, healing] = [load, waits, healing].map(|is_drawn| is_drawn && is_repeat);
-        let (load, levels) = match STALE_READS.contains(&self.name.as_str()) {
+        let (load, levels) = match self.has(Property::SeeksStaleReads) {
             true => ((load || rng.random()) && self.run.spec.options.varies(Variation::Load), IDLE_LEVELS),
             false => (load, LEVELS),
         };
         let level = levels.choose(&mut rng).copied();
         // Without a probe, only writes show a failover. Most events that an episode waits for come from writes too.
-        let needs_writes = !self.leaders.has_probe || strikes_calls(&self.name) || self.name == COMPOSE;
+        let needs_writes =
+            !self.leaders.has_probe || self.has(Property::StrikesCalls) || self.name == COMPOSE;
         if load && has_time {
             conditions.load = level.filter(|it| !needs_writes || *it == Writes).unwrap_or_default();
         }

@@ -13,6 +13,7 @@ mod leaders;
 mod markers;
 mod memory;
 pub(super) mod names;
+mod property;
 pub(super) mod roles;
 pub(super) mod time;
 pub(super) mod waits;
@@ -37,6 +38,7 @@ use rand_pcg::Pcg64Mcg;
 
 use self::failover::Failover;
 use self::leaders::Leaders;
+pub(super) use self::property::Property;
 use self::roles::{settings_of, timed_role};
 use self::time::{Allowance, Clock, Deadline};
 use crate::jobs::JobWaits;
@@ -59,6 +61,9 @@ const TIMER_FLOOR_DIVISOR: u32 = 4;
 
 /// The result of a step of an episode.
 pub type Step<T = ()> = Result<T, Halt>;
+
+/// Returns the script of the [phase](Property::Phase) with a name, if the settings allow it.
+pub(super) type FindPhase = fn(&str, &Settings) -> Option<fn(&mut Context<'_>) -> Step>;
 
 /// Why an episode ends early.
 #[derive(Debug)]
@@ -114,8 +119,10 @@ pub struct Context<'a> {
     pub(super) clients: &'a Observers,
     pub(super) capabilities: Capabilities,
     pub(super) rng: Pcg64Mcg,
-    /// The name of the current episode.
+    /// The name of the current episode, and its properties.
     pub(super) name: String,
+    pub(super) properties: &'static [Property],
+    find_phase: FindPhase,
     /// Whether a user's episode is running, whose calls `custom` checks.
     pub(super) is_custom: bool,
     /// The episode's explicit steps, and those that it has taken.
@@ -177,6 +184,7 @@ impl<'a> Context<'a> {
         load: &'a dyn Clients,
         now_ns: &'a (dyn Fn() -> u64 + Sync),
         start: Instant,
+        find_phase: FindPhase,
     ) -> Self {
         let (role_index, leaders_by_role) = (timed_role(cluster.roles()), Leaders::of(cluster));
         let role = &cluster.roles()[role_index];
@@ -200,6 +208,8 @@ impl<'a> Context<'a> {
             deadline: Deadline::default(),
             rng: generator(0, Stream::Episodes),
             name: String::new(),
+            properties: &[],
+            find_phase,
             is_custom: false,
             given: Sequence::default(),
             done: Sequence::default(),
@@ -407,6 +417,16 @@ impl<'a> Context<'a> {
             self.clients.trickle(true);
         }
         self.with_writes(|| check.has_recovered(node, limit))
+    }
+
+    /// Returns whether the current episode has a property.
+    pub(super) fn has(&self, property: Property) -> bool {
+        self.properties.contains(&property)
+    }
+
+    /// Returns the script of the phase with this name, if the role under attack allows it.
+    pub(super) fn phase(&self, name: &str) -> Option<fn(&mut Context<'_>) -> Step> {
+        (self.find_phase)(name, &self.settings)
     }
 
     pub(super) fn allows(&self, kind: FaultKind) -> bool {

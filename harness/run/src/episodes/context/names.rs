@@ -1,22 +1,14 @@
 //! The names of the episodes and phases that the code treats specially.
 
-use ordeal_plan::KILL_POINT;
-
 /// The episode of an action is named by this and the action's name.
 pub(crate) const ACTION_PREFIX: &str = "action-";
 pub(crate) const INTERRUPT: &str = "interrupt";
 pub(crate) const WALK: &str = "walk";
-/// The episodes that are walks with fixed first steps.
-pub(crate) const INTERRUPT_CATCH_UP: &str = "interrupt-catch-up";
-pub(crate) const STALE_CANDIDATE: &str = "stale-candidate";
-pub(crate) const SWAP_QUORUM: &str = "swap-quorum";
 pub(crate) const GROW: &str = "grow";
 pub(crate) const SLOW_CLOCK: &str = "slow-clock";
 pub(crate) const LAGGING_FOLLOWER: &str = "lagging-follower";
 pub(crate) const LONG_OUTAGE: &str = "long-outage";
 pub(crate) const CUT_ROLES: &str = "cut-roles";
-pub(crate) const FLAKY_LINKS: &str = "flaky-links";
-pub(crate) const ROLLING_RESTART: &str = "rolling-restart";
 /// The episodes that can have explicit steps, and the one that can name its files.
 pub(crate) const CRASH_POINT: &str = "crash-point";
 pub(crate) const COMPOSE: &str = "compose";
@@ -31,13 +23,3 @@ pub(crate) const BARE_QUORUM: &str = "bare-quorum";
 pub(crate) const TAKEOVER: &str = "takeover";
 /// A bare quorum whose members change after each strike.
 pub(crate) const ROTATING_QUORUM: &str = "rotating-quorum";
-
-/// Returns whether an episode strikes at file-system calls.
-pub(crate) fn strikes_calls(name: &str) -> bool {
-    [CRASH_POINT, KILL_POINT].contains(&name)
-}
-
-/// Returns whether an episode can be given the steps of a walk.
-pub(crate) fn takes_walk(name: &str) -> bool {
-    [WALK, COMPOSE, INTERRUPT_CATCH_UP, STALE_CANDIDATE, SWAP_QUORUM].contains(&name)
-}

@@ -10,10 +10,10 @@ pub(super) mod replication;
 pub(super) mod services;
 pub(super) mod storage;
 
-use ordeal_plan::FaultKind::{Packets, Partition};
+use ordeal_plan::definition::Planned;
 use ordeal_plan::{FaultKind, KindSet, Settings};
 
-use super::context::{Context, Step};
+use super::context::{Context, Property, Step};
 
 /// A sequence of faults. It starts from a serving cluster, and the cluster is healed when it returns.
 ///
@@ -42,19 +42,22 @@ pub trait Nemesis: Send + Sync {
     fn run(&self, context: &mut Context<'_>) -> Step;
 }
 
+/// A row of the catalogue.
 pub(crate) struct Episode {
     pub(super) name: &'static str,
     weight: usize,
     nodes_min: u32,
     needs: &'static [&'static [FaultKind]],
+    pub(super) planned: Planned,
+    pub(super) properties: &'static [Property],
+    /// The base kind that it counts as, although `needs` has a choice.
+    pub(super) main_kind: Option<FaultKind>,
     /// The kind that it exists to inject, if `needs` cannot name that.
     pub(super) own_kind: Option<FaultKind>,
     /// Such a kind that it only uses on the way to its goal.
     pub(super) helper_kind: Option<FaultKind>,
     pub(super) run: fn(&mut Context<'_>) -> Step,
 }
-
-pub(super) const LINKS: &[FaultKind] = &[Packets, Partition];
 
 pub(super) const fn episode(
     name: &'static str,
@@ -63,16 +66,43 @@ pub(super) const fn episode(
     needs: &'static [&'static [FaultKind]],
     run: fn(&mut Context<'_>) -> Step,
 ) -> Episode {
-    Episode { name, weight, nodes_min, needs, own_kind: None, helper_kind: None, run }
+    Episode {
+        name,
+        weight,
+        nodes_min,
+        needs,
+        planned: Planned::Always,
+        properties: &[],
+        main_kind: None,
+        own_kind: None,
+        helper_kind: None,
+        run,
+    }
 }
 
 impl Episode {
+    pub(super) const fn with(self, properties: &'static [Property]) -> Episode {
+        Episode { properties, ..self }
+    }
+
+    pub(super) const fn planned(self, planned: Planned) -> Episode {
+        Episode { planned, ..self }
+    }
+
+    pub(super) const fn counting_as(self, kind: FaultKind) -> Episode {
+        Episode { main_kind: Some(kind), ..self }
+    }
+
     pub(super) const fn injecting(self, kind: FaultKind) -> Episode {
         Episode { own_kind: Some(kind), ..self }
     }
 
     pub(super) const fn using(self, kind: FaultKind) -> Episode {
         Episode { helper_kind: Some(kind), ..self }
+    }
+
+    pub(super) fn has(&self, property: Property) -> bool {
+        self.properties.contains(&property)
     }
 }
 

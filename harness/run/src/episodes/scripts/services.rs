@@ -10,14 +10,8 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::super::context::conditions::whole;
-use super::super::context::names::ROLLING_RESTART;
 use super::super::context::{Context, Step};
 use super::general::{any_node, degrade};
-use super::{Episode, episode};
-
-/// The episodes of a default plan that stop nodes gracefully, besides that of the kind itself.
-pub(crate) const DEPLOYS: &[Episode] =
-    &[episode(ROLLING_RESTART, 1, 2, &[], rolling_restart).injecting(FaultKind::Stop)];
 
 /// The range of a long outage on the nodes' clocks. Client libraries give up after seconds to minutes.
 const OUTAGE: std::ops::Range<Duration> = Duration::from_secs(2)..Duration::from_secs(300);
@@ -109,7 +103,7 @@ pub fn partition(cx: &mut Context<'_>) -> Step {
 }
 
 /// Stops and starts each node of the role in turn, as a deploy does. The next waits until the last works again.
-fn rolling_restart(cx: &mut Context<'_>) -> Step {
+pub fn rolling_restart(cx: &mut Context<'_>) -> Step {
     for node in cx.nodes.clone() {
         cx.serve(5)?;
         let fault = cx.inject(&Fault::stop(Victims::Nodes(vec![node])))?;

@@ -6,7 +6,6 @@ use rand_pcg::Pcg64Mcg;
 
 use super::super::context::names::{COMPOSE, RESTART, STEADY};
 use super::super::context::{Context, FaultId, Step};
-use super::phases;
 use super::strikes::{Filter, Strikes};
 use super::walk::walk;
 
@@ -29,7 +28,7 @@ pub fn compose(cx: &mut Context<'_>) -> Step {
 
 fn follow(cx: &mut Context<'_>, strikes: &mut Strikes, situation: &str) -> Step {
     let nodes = cx.nodes.clone();
-    let script = phases::situation(situation, &cx.settings);
+    let script = cx.phase(situation);
     let mut fired = strikes.during(cx, &nodes, no_event, |cx| {
         match script {
             Some(script) => script(cx).and_then(|()| cx.heal())?,

@@ -16,7 +16,6 @@ use rand::seq::IndexedRandom;
 use super::super::context::names::{BARE_QUORUM, CATCH_UP, RESTART, ROTATING_QUORUM, STEADY, TAKEOVER};
 use super::super::context::{Context, FaultId, Sides, Step, TIMEOUT_FAILOVERS};
 use super::super::scripts::storage::{self, BareQuorum};
-use super::phases;
 use super::strikes::{FiredTrap, Strikes, hold_time, situation_of};
 use super::targets::{self, Aim, Crashes, Point};
 
@@ -59,7 +58,7 @@ pub(crate) fn crash_point(cx: &mut Context<'_>) -> Step {
             cx.cluster.disks().set_sync_latency(node, latency);
         }
     }
-    let outcome = match (situation.as_str(), phases::situation(&situation, &cx.settings)) {
+    let outcome = match (situation.as_str(), cx.phase(&situation)) {
         (_, Some(script)) => search.in_script(cx, script),
         (CATCH_UP, _) => search.in_catch_up(cx),
         (TAKEOVER, _) if cx.can_replace_leader() => search.in_takeover(cx),

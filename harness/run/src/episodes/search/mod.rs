@@ -4,8 +4,6 @@ mod aim;
 pub(super) mod compose;
 pub(super) mod crash_points;
 pub(super) mod interrupt;
-pub(super) mod phases;
-pub(super) mod sequence;
 mod strikes;
 mod targets;
 mod turn_points;

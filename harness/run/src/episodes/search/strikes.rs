@@ -15,10 +15,9 @@ use ordeal_plan::{EventTrigger, Fault, FaultKind, Strike, Victims};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::super::context::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY, TAKEOVER, strikes_calls};
+use super::super::context::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY, TAKEOVER};
 use super::super::context::waits::TRAP_INTERVAL;
-use super::super::context::{Context, FaultId, Halt, Step};
-use super::phases;
+use super::super::context::{Context, FaultId, Halt, Property, Step};
 use crate::nemesis::trigger::{filter_of, note_strike};
 
 /// The failover times for which a call is held before the fault, so that other nodes can run into the same call, and
@@ -190,10 +189,10 @@ pub(crate) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg
     let is_usable = |name: &str| match name {
         Hub::BOOT | Hub::START_UP => false,
         RESTART => can_restart,
-        CATCH_UP | BARE_QUORUM => strikes_calls(&cx.name),
-        TAKEOVER => strikes_calls(&cx.name) && cx.can_replace_leader(),
+        CATCH_UP | BARE_QUORUM => cx.has(Property::StrikesCalls),
+        TAKEOVER => cx.has(Property::StrikesCalls) && cx.can_replace_leader(),
         STEADY => true,
-        name => phases::situation(name, &cx.settings).is_some(),
+        name => cx.phase(name).is_some(),
     };
     let usable = class.seen.iter().filter(|(name, _)| is_usable(name));
     // An event that needs no fault is also seen during all the others.

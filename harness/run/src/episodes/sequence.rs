@@ -3,11 +3,13 @@
 use anyhow::ensure;
 use ordeal_plan::{Absence, FaultKind, KILL_POINT, KindSet, Sequence, Settings, Verb};
 
-use super::super::context::names::{
+use super::catalogue::{has, phases};
+use super::context::Property;
+use super::context::names::{
     BARE_QUORUM, CATCH_UP, COMPOSE, CORRUPT_REPLICA, CRASH_POINT, INTERRUPT, RESTART, ROTATING_QUORUM,
-    STEADY, TAKEOVER, WALK, strikes_calls, takes_walk,
+    STEADY, TAKEOVER, WALK,
 };
-use super::phases::{SCRIPTS, situation};
+use super::search::interrupt;
 
 /// The families that a step can inject. The others need a healthy cluster, and come from the episode that a sequence
 /// runs `during`.
@@ -24,28 +26,26 @@ const KINDS: &[FaultKind] = &[
 ];
 
 /// Checks the explicit part of an episode.
-pub(crate) fn check_sequence(
+pub(super) fn check_sequence(
     name: &str,
     sequence: &Sequence,
     settings: &Settings,
     kinds: KindSet,
 ) -> anyhow::Result<()> {
     ensure!(
-        (sequence.file.is_none() || name == CORRUPT_REPLICA)
-            && ((sequence.during.is_none() && sequence.steps.is_empty())
-                || [COMPOSE, INTERRUPT].contains(&name)
-                || strikes_calls(name)),
+        (sequence.file.is_none() || has(name, Property::TakesFile))
+            && ((sequence.during.is_none() && sequence.steps.is_empty()) || has(name, Property::TakesSteps)),
         "episode {name} cannot be followed by `{}`\n\
          hint: {CRASH_POINT}, {KILL_POINT}, {INTERRUPT} and {COMPOSE} take `during` and steps, and {CORRUPT_REPLICA} takes `file`",
         sequence.to_string().trim_start().escape_debug()
     );
     if let Some(during) = &sequence.during {
-        let scripts =
-            SCRIPTS.iter().map(|episode| episode.name).filter(|name| situation(name, settings).is_some());
-        let own =
-            [BARE_QUORUM, CATCH_UP, TAKEOVER, ROTATING_QUORUM].into_iter().filter(|_| strikes_calls(name));
+        let scripts = phases(settings).map(|episode| episode.name);
+        let own = [BARE_QUORUM, CATCH_UP, TAKEOVER, ROTATING_QUORUM]
+            .into_iter()
+            .filter(|_| has(name, Property::StrikesCalls));
         let valid_names = match name {
-            INTERRUPT => Vec::from_iter(super::interrupt::activities(settings)),
+            INTERRUPT => Vec::from_iter(interrupt::activities(settings)),
             _ => Vec::from_iter([STEADY, RESTART].into_iter().chain(own).chain(scripts)),
         };
         ensure!(
@@ -58,7 +58,7 @@ pub(crate) fn check_sequence(
     let can_stop = FaultKind::Kill.graceful_form().is_some_and(|stop| kinds.can_inject(stop));
     for step in &sequence.walk {
         ensure!(
-            takes_walk(name),
+            has(name, Property::TakesWalk),
             "episode {name} cannot be followed by `steps`\nhint: only {WALK} takes them"
         );
         let lacks_stop = step.verb == Verb::Leave(Absence::Stop) && !can_stop;
