@@ -40,7 +40,7 @@ use self::context::names::{LAGGING_FOLLOWER, WALK};
 pub use self::context::{Context, FaultId, Halt, Step};
 pub(crate) use self::order::Planner;
 pub use self::order::{can_come_first, time_for_roles};
-use self::scheduler::{Gain, Progress, Scheduler, Turn};
+use self::scheduler::{EpisodeSlot, Gain, Progress, Scheduler};
 pub(crate) use self::scope::validate;
 pub use self::scripts::Nemesis;
 use crate::goals::{Cutoff, GoalWatch};
@@ -131,25 +131,25 @@ pub(super) fn run(
                 && snapshots_installed(cluster, cluster.nodes()) == Some(0);
             Some(if lacks_installation { Gain::Essential } else { gain })
         };
-        let Some(turn) = scheduler.next(&progress, gain_of) else { break };
+        let Some(slot) = scheduler.next(&progress, gain_of) else { break };
         let is_quiet_to_the_end = run.wants_quiet() && (cx.elapsed() >= run.timing.time || is_cut_off());
-        next_index = turn.index + 1;
+        next_index = slot.index + 1;
         if !scheduler.seeks_first_fault(cx.has_fault)
-            && Cutoff::latch_of(cutoff, turn.index).is_some_and(|latch| latch.wait_until(start + turn.start))
+            && Cutoff::latch_of(cutoff, slot.index).is_some_and(|latch| latch.wait_until(start + slot.start))
         {
             break;
         }
-        if is_quiet_to_the_end || session.stop.wait_until(start + turn.start) {
+        if is_quiet_to_the_end || session.stop.wait_until(start + slot.start) {
             break;
         }
-        let Some(attack) = role_for(turn.index) else { continue };
-        let Found { planned, script, .. } = plan[turn.index];
+        let Some(attack) = role_for(slot.index) else { continue };
+        let Found { planned, script, .. } = plan[slot.index];
         let began = Instant::now();
-        cx.with_role(attack.position, |cx| run_one(cx, planned, script, turn))?;
-        scheduler.finish(turn, began.elapsed());
+        cx.with_role(attack.position, |cx| run_one(cx, planned, script, slot))?;
+        scheduler.finish(slot, began.elapsed());
         // With a node lost, most faults only take the majority away. The next run has a whole cluster.
         if cx.is_mainly_walks()
-            && turn.allowance.must_fit
+            && slot.allowance.must_fit
             && !cluster.supervisor().lost().is_empty()
             && !replacement::replace_lost_node(&mut cx)?
         {
@@ -186,12 +186,12 @@ fn run_one(
     cx: &mut Context<'_>,
     planned: &PlannedEpisode,
     episode: &dyn Nemesis,
-    turn: Turn,
+    slot: EpisodeSlot,
 ) -> Result<(), ScheduleError> {
     let run = cx.run;
     let from_ns = run.session.now_ns();
     let name = planned.name.as_str();
-    let seed = planned.seed.wrapping_add(turn.repetition);
+    let seed = planned.seed.wrapping_add(slot.repetition);
     cx.name = name.to_owned();
     cx.properties = catalogue::properties(name);
     cx.given = planned.sequence.clone();
@@ -204,8 +204,8 @@ fn run_one(
     };
     // Stalls may be why the first attempt ran out of time.
     let cluster = cx.cluster;
-    let calm = if turn.repetition > 0 { cluster.stalls().calm() } else { None };
-    let result = cx.perform(&body, seed, turn.allowance);
+    let calm = if slot.repetition > 0 { cluster.stalls().calm() } else { None };
+    let result = cx.perform(&body, seed, slot.allowance);
     drop(calm);
     // An episode that the end of the run has cut short may have left something undone.
     if let Some(audit) = &run.audit

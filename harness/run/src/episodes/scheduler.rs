@@ -66,8 +66,9 @@ pub(super) struct Progress<'a> {
     pub(super) failover_attempts: usize,
 }
 
+/// One turn of an episode: when it may begin, and on which terms.
 #[derive(Clone, Copy)]
-pub(super) struct Turn {
+pub(super) struct EpisodeSlot {
     /// The position in the plan.
     pub(super) index: usize,
     pub(super) repetition: u64,
@@ -90,7 +91,7 @@ pub(super) struct Scheduler<'a> {
     waiting: BTreeMap<FaultKind, usize>,
     spent: BTreeMap<&'a str, Duration>,
     turns: u32,
-    finished: Option<Turn>,
+    finished: Option<EpisodeSlot>,
 }
 
 impl<'a> Scheduler<'a> {
@@ -100,19 +101,19 @@ impl<'a> Scheduler<'a> {
         Scheduler { entries, time, limit, is_auto, waiting, ..Scheduler::default() }
     }
 
-    /// Returns the next turn, among the entries that have a `gain_of` because they can run on the cluster as it is.
+    /// Returns the next slot, among the entries that have a `gain_of` because they can run on the cluster as it is.
     pub(super) fn next(
         &mut self,
         progress: &Progress<'_>,
         gain_of: impl Fn(usize) -> Option<Gain>,
-    ) -> Option<Turn> {
+    ) -> Option<EpisodeSlot> {
         let earlier_attempts = progress.failover_attempts;
         let is_extension = progress.now >= self.time;
         let seeks_first_fault = self.seeks_first_fault(progress.has_fault);
         let is_over = progress.now >= self.limit && !seeks_first_fault;
         if let Some(last) = self.finished.take().filter(|last| !is_over && last.is_repeated(progress)) {
             let (repetition, allowance) = (last.repetition + 1, Allowance { is_extension, ..last.allowance });
-            return Some(Turn { repetition, allowance, new_kind: None, earlier_attempts, ..last });
+            return Some(EpisodeSlot { repetition, allowance, new_kind: None, earlier_attempts, ..last });
         }
         while let Some(&Entry { kind, start, recorded, has_priority, .. }) = self.entries.get(self.position) {
             let index = self.position;
@@ -138,16 +139,23 @@ impl<'a> Scheduler<'a> {
             if !(may_skip && self.lacks_time(index, gain, allowance, self.time.saturating_sub(progress.now)))
             {
                 let start = start.unwrap_or_default();
-                return Some(Turn { index, repetition: 0, start, allowance, new_kind, earlier_attempts });
+                return Some(EpisodeSlot {
+                    index,
+                    repetition: 0,
+                    start,
+                    allowance,
+                    new_kind,
+                    earlier_attempts,
+                });
             }
         }
         None
     }
 
-    pub(super) fn finish(&mut self, turn: Turn, took: Duration) {
-        *self.spent.entry(self.entries[turn.index].name).or_default() += took;
+    pub(super) fn finish(&mut self, slot: EpisodeSlot, took: Duration) {
+        *self.spent.entry(self.entries[slot.index].name).or_default() += took;
         self.turns += 1;
-        self.finished = Some(turn);
+        self.finished = Some(slot);
     }
 
     /// Rule 7.
@@ -170,7 +178,7 @@ impl<'a> Scheduler<'a> {
     }
 }
 
-impl Turn {
+impl EpisodeSlot {
     /// Rule 2.
     fn is_repeated(&self, progress: &Progress<'_>) -> bool {
         let saw_no_failover = progress.needs_failover && progress.failover_attempts > self.earlier_attempts;
