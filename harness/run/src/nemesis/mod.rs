@@ -2,7 +2,7 @@
 //!
 //! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them,
 //! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own. `returns` checks the
-//! nodes after each. `background` runs the
+//! nodes after each, with the `markers` that episodes use too. `background` runs the
 //! system's maintenance actions beside either. `manual` takes the faults of a local cluster, which has no plan.
 
 pub(crate) mod action_error;
@@ -11,7 +11,8 @@ pub mod admin;
 mod background;
 pub(crate) mod injector;
 pub mod manual;
-pub(crate) mod returns;
+pub(crate) mod markers;
+mod returns;
 pub(super) mod roles;
 pub mod schedule;
 mod stalls;
