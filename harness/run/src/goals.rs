@@ -97,13 +97,13 @@ impl<'a> GoalWatch<'a> {
         if Outlook::of(self.goals, &self.counts.locked(), true) == Outlook::Met {
             return None;
         }
-        let end = if length >= limit {
-            format!("at the time limit of {}", seconds(millis(limit)))
+        let counts = self.describe();
+        let text = if length >= limit {
+            format!("--until was not met within {}: {counts}; try a longer --time", seconds(millis(limit)))
         } else {
-            "when the faults ended".to_owned()
+            format!("--until was not met when the faults ended: {counts}")
         };
-        let text = format!("the goal of --until was not met {end}: {}", self.describe());
-        Some(Problem::new(ProblemKind::Requirement, text).with_symptom("the goal of --until was not met"))
+        Some(Problem::new(ProblemKind::Requirement, text).with_symptom("--until was not met"))
     }
 }
 
