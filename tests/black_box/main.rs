@@ -3,110 +3,30 @@
 //! A test that needs namespaces, root or a server asks `test_support` for it, and never Ordeal itself.
 
 mod access;
-mod addresses;
-mod audit;
-mod bad_input;
-mod binary_alone;
-mod causes;
-mod check_limits;
-mod checks;
-mod cleanup;
-mod clients;
-mod commands;
-mod compose_files;
-mod containers;
-mod coverage;
-mod crash_commands;
-mod crash_confinement;
-mod crash_findings;
-mod crash_isolation;
+mod check;
+mod cli;
+mod cluster;
 mod crash_test;
-mod damage;
-mod diagnostics;
-mod doc_tables;
-mod documentation;
-mod dry_runs;
-mod example;
-mod explorer;
-mod exports;
-mod fault_kinds;
-mod help;
-mod hints;
-mod histories;
-mod imports;
-mod inspect;
-mod isolation;
-mod jobs;
-mod keep_up;
-mod links;
-mod local_cluster;
-mod log_lines;
-mod loss;
+mod docs;
+mod faults;
 mod maelstrom;
-mod manual_faults;
 mod mapreduce;
-mod masked_nights;
-mod masking;
-mod members;
-mod misread;
-mod models;
-mod mutants;
-mod names;
 mod nightly;
-mod nightly_changes;
-mod nightly_findings;
-mod node_values;
-mod output_limits;
-mod own_errors;
-mod own_models;
-mod peer_results;
-mod power;
-mod rare_states;
-mod recipes;
+mod pages;
 mod reference;
-mod released_data;
-mod repairs;
-mod report;
-mod restarts;
-mod restrictions;
-mod roles;
-mod runs;
-mod rust_api;
-mod scenarios;
-mod schedules;
-mod screen;
-mod search;
-mod secrets;
-mod serve;
-mod serve_nights;
-mod services;
-mod shards;
-mod speed;
-mod speed_nights;
-mod speed_reports;
-mod stacks;
-mod stalls;
+mod reproduce;
+mod run;
 mod store;
-mod stored_results;
+mod support;
 mod systems;
-mod tab;
-mod tables;
 #[path = "../../examples/tickets/tests/tickets.rs"]
 mod tickets;
-mod triggers;
-mod unprivileged;
-mod verdicts;
-mod warnings;
-mod watch;
-mod workloads;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::{Child, Command, Output};
 use std::time::{Duration, Instant};
-
-use shards::json;
 
 /// The program under test.
 const ORDEAL: &str = env!("CARGO_BIN_EXE_ordeal");
@@ -125,6 +45,10 @@ fn build_of_ordeal<S: AsRef<OsStr>>(binary: &OsStr, args: impl IntoIterator<Item
         command.env_remove(format!("ORDEAL_{name}"));
     }
     command
+}
+
+fn json(text: &str) -> serde_json::Value {
+    serde_json::from_str(text.trim()).expect("one line of JSON")
 }
 
 /// The result of a command. Its assertions print the output when they fail.

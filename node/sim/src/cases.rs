@@ -254,7 +254,7 @@ fn script_round_trip(_: &Args) {
 /// The tests of `ordeal run --schedule` use the same file.
 fn harness_schedule(_: &Args) {
     check_on_this_thread();
-    let text = include_str!("../../../tests/both_worlds.schedule");
+    let text = include_str!("../../../tests/schedules/both_worlds.schedule");
     let (plan, script) = script_file::parse(text).expect("a schedule");
     assert_eq!((plan.nodes, plan.clients, plan.seconds), (3, 4, 8));
     let result = simulate(&plan, &script, false);

@@ -5,8 +5,7 @@ use std::process::Command;
 use test_support::{Need, require};
 
 use super::Detached;
-use crate::shards::json;
-use crate::{ORDEAL, execute, ordeal, wait_until};
+use crate::{ORDEAL, execute, json, ordeal, wait_until};
 
 /// Returns the status code, or 0 without a response, and the body.
 pub(crate) fn curl(url: &str, flags: &[&str]) -> (u16, String) {

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 use super::Detached;
-use crate::members::{ports, start};
+use crate::store::members::{ports, start};
 use crate::{execute, json, ordeal, wait_until};
 
 /// The address of a gateway.

@@ -15,7 +15,7 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, geteuid};
 
-use super::{ChildGuard, CommandOutput, ORDEAL, execute, ordeal, processes_of, wait_until};
+use crate::{ChildGuard, CommandOutput, ORDEAL, execute, ordeal, processes_of, wait_until};
 
 /// A detached cluster in the default directory of a temporary working directory.
 pub(super) struct Detached {

@@ -14,8 +14,7 @@ use test_support::{Need, require};
 
 use super::Detached;
 use super::http::curl;
-use crate::shards::json;
-use crate::{ChildGuard, execute, ordeal};
+use crate::{ChildGuard, execute, json, ordeal};
 
 /// Writes `FILE.pem` and `FILE-key.pem` next to the generated certificates. They allow any usage.
 fn issue(dir: &Path, file: &str, name: &str, expiry_year: i32, is_foreign: bool) {

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use test_support::{Need, require};
 
 use super::kill_all;
-use crate::members::ports;
+use crate::store::members::ports;
 use crate::{ChildGuard, CommandOutput, ORDEAL, execute, processes_of, wait_until};
 
 const ROOT: u32 = 0;

@@ -6,7 +6,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::Fixture;
-use crate::report::Browser;
+use crate::pages::report::Browser;
 use crate::{ChildGuard, json, wait_until};
 
 #[test]
@@ -84,5 +84,5 @@ fn a_short_test_suggests_only_flags_of_its_own() {
                 --nemesis episodes --seed 1";
     let text = fixture.run(line).exits(0).stdout;
     assert!(text.contains("--time-limit 8"), "{text}");
-    crate::hints::assert_accepted(&text, "maelstrom test");
+    crate::run::hints::assert_accepted(&text, "maelstrom test");
 }

@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::{CommandOutput, execute, json, ordeal};
+use crate::{CommandOutput, execute, json, ordeal};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/maelstrom");
 

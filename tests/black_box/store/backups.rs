@@ -10,11 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use ordeal_client::wire::txn::{Txn, TxnOp};
 use ordeal_client::wire::{GroupId, MemberChange, NodeId, ReadLevel, shard_of};
 
+use super::members::{ports, start};
+use super::shards::SixNodes;
 use super::{Contents, SetOnDrop, TIMEOUT, client, contents, fill, kv, migrate, serve, single, spawn_until};
 use crate::access::Detached;
-use crate::members::{ports, start};
-use crate::shards::{SixNodes, json};
-use crate::{ChildGuard, CommandOutput, ORDEAL, execute, have_converged, ordeal, processes_of, wait_until};
+use crate::{
+    ChildGuard, CommandOutput, ORDEAL, execute, have_converged, json, ordeal, processes_of, wait_until,
+};
 
 const NEW_CLUSTER: &str = "00c0ffee00c0ff02";
 

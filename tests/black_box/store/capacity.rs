@@ -13,10 +13,9 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, kill_process, 
 use serde_json::{Value, json as literal};
 use test_support::{Need, require};
 
+use super::members::ports;
 use super::{SetOnDrop, TIMEOUT, client, config, kv, serve, single, spawn_until};
-use crate::members::ports;
-use crate::shards::json;
-use crate::{ChildGuard, ORDEAL, ordeal, wait_until};
+use crate::{ChildGuard, ORDEAL, json, ordeal, wait_until};
 
 const CLUSTER: &str = "00c0ffee00c0ffee";
 const VALUE_BYTES: usize = 1_000_000;

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use ordeal_client::wire::ReadLevel;
 
+use super::members::{ports, start};
 use super::{TIMEOUT, client, kv};
-use crate::members::{ports, start};
 use crate::{ChildGuard, execute, ordeal, wait_until};
 
 type Ports = [u16; 3];

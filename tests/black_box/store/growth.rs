@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ordeal_client::wire::ReadLevel;
 
+use super::members::{Cluster, ports, start};
 use super::{Contents, SetOnDrop, client, listed};
-use crate::members::{Cluster, ports, start};
 use crate::wait_until;
 
 /// Adds keys until the first one is refused.

@@ -7,9 +7,9 @@ use ordeal_client::wire::scan::PAGE_EXAMINED_MAX;
 use ordeal_client::wire::shard_of;
 use ordeal_client::{ClientError, ListOptions};
 
+use super::shards::SixNodes;
 use super::{client, fill, kv, listed, migrate, serve, single};
-use crate::shards::{SixNodes, json};
-use crate::{execute, ordeal};
+use crate::{execute, json, ordeal};
 
 #[test]
 fn a_key_appears_exactly_once_although_shards_move_and_other_keys_change() {

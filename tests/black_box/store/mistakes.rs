@@ -8,9 +8,9 @@ use std::time::Duration;
 use ordeal_client::wire::ReadLevel;
 use ordeal_client::{Client, ClientConfig};
 
+use super::damage::{ProcessGuard, run_printed_commands};
+use super::members::{Cluster, ports, start};
 use super::{TIMEOUT, client, kv, serve, single};
-use crate::damage::{ProcessGuard, run_printed_commands};
-use crate::members::{Cluster, ports, start};
 use crate::{ORDEAL, execute, ordeal, wait_until};
 
 const CLUSTER: &str = "00c0ffee00c0ffee";

@@ -1,18 +1,24 @@
-//! Keeping data in a cluster: copies, quotas, full disks, listing and backups.
+//! The built-in store on real nodes: members, shards, watches, copies, quotas, damaged disks and backups.
 
 mod backups;
 mod capacity;
 mod copies;
+mod damage;
 mod growth;
 mod host_names;
+mod inspect;
 mod listing;
+pub(crate) mod members;
 mod mistakes;
 mod operating;
+mod power;
 mod random_resizing;
 mod resizing;
 mod resizing_safety;
+pub(crate) mod shards;
 mod sync_latency;
 mod volumes;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -24,8 +30,8 @@ use std::time::Duration;
 use ordeal_client::wire::WriteOp;
 use ordeal_client::{Client, ClientConfig, ListOptions, Operation, Pipeline};
 
-use crate::members::Cluster;
 use crate::{ChildGuard, CommandOutput, execute, ordeal};
+use members::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -4,10 +4,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use super::members::ports;
+use super::shards::SixNodes;
 use super::{client, kv, serve, single, spawn_until};
-use crate::members::ports;
-use crate::shards::{SixNodes, json};
-use crate::{ChildGuard, ORDEAL, execute, ordeal, wait_until};
+use crate::{ChildGuard, ORDEAL, execute, json, ordeal, wait_until};
 
 const CLUSTER: &str = "00c0ffee00c0ffee";
 

@@ -7,8 +7,8 @@ use ordeal_client::wire::ReadLevel;
 
 use super::growth::fill_to_quota;
 use super::{Contents, SetOnDrop, client, listed};
-use crate::example::Example;
-use crate::local_cluster::ForegroundCluster;
+use crate::cluster::local::ForegroundCluster;
+use crate::support::example::Example;
 use crate::{execute, json, ordeal};
 
 const REGISTERS: u8 = 8;

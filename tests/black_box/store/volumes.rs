@@ -4,9 +4,9 @@ use std::process::Command;
 
 use test_support::{Need, require};
 
+use super::damage::ProcessGuard;
 use super::mistakes::shell;
 use super::{client, contents, kv, serve, single};
-use crate::damage::ProcessGuard;
 use crate::{ORDEAL, execute, json, ordeal};
 
 const CLUSTER: &str = "00c0ffee00c0ffee";

@@ -1,0 +1,6 @@
+//! `ordeal cluster`: local clusters that the user controls.
+
+mod keep_up;
+pub(crate) mod local;
+pub(crate) mod manual_faults;
+mod repairs;

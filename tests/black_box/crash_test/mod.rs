@@ -1,0 +1,7 @@
+//! `ordeal crash-test`, on servers and on commands.
+
+mod commands;
+mod confinement;
+mod findings;
+mod isolation;
+mod servers;
