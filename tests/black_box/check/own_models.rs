@@ -448,9 +448,13 @@ fn a_short_model_gives_porcupines_verdicts() {
     manual.check_public_histories(&[("c01-ok", 0), ("c01-bad", 10), ("c10-ok", 0), ("c10-bad", 10)]);
 }
 
-#[test]
-#[ignore = "long"]
-fn slow_a_short_model_gives_porcupines_verdicts_with_fifty_clients() {
-    let Some(manual) = Manual::new() else { return };
-    manual.check_public_histories(&[("c50-ok", 0), ("c50-bad", 10)]);
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_short_model_gives_porcupines_verdicts_with_fifty_clients() {
+        let Some(manual) = Manual::new() else { return };
+        manual.check_public_histories(&[("c50-ok", 0), ("c50-bad", 10)]);
+    }
 }

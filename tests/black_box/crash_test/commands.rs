@@ -359,17 +359,23 @@ fn commands_that_fail_without_a_crash_and_bad_flags_are_explained() {
     }
 }
 
-#[test]
-#[ignore = "long"]
-fn slow_git_needs_its_safest_setting() {
-    let Some(example) = Example::with_simulated_disk("git -c core.fsync=all help -c | grep -qx core.fsync")
-    else {
-        return;
-    };
-    let bin = Path::new(ORDEAL).parent().expect("a directory").display();
-    for (fsync, code) in [("default", 10), ("all", 0)] {
-        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/git/test.sh"));
-        command.env("PATH", format!("{bin}:/usr/bin:/bin:/usr/sbin:/sbin")).current_dir(example.0.path());
-        execute(command.args([fsync, "--seed", "1", "--states", "60", "--fail-fast"])).exits(code);
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn git_needs_its_safest_setting() {
+        let Some(example) =
+            Example::with_simulated_disk("git -c core.fsync=all help -c | grep -qx core.fsync")
+        else {
+            return;
+        };
+        let bin = Path::new(ORDEAL).parent().expect("a directory").display();
+        for (fsync, code) in [("default", 10), ("all", 0)] {
+            let mut command =
+                Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/git/test.sh"));
+            command.env("PATH", format!("{bin}:/usr/bin:/bin:/usr/sbin:/sbin")).current_dir(example.0.path());
+            execute(command.args([fsync, "--seed", "1", "--states", "60", "--fail-fast"])).exits(code);
+        }
     }
 }

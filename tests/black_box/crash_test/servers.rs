@@ -44,14 +44,6 @@ fn sqlite_with_full_syncs_passes() {
 }
 
 #[test]
-#[ignore = "long"]
-fn slow_postgres_passes() {
-    let Some(example) = example_if("ls /usr/lib/postgresql/*/bin/initdb") else { return };
-    // With prepared transactions, some states show a known bug.
-    assert_passes(&example, "--system postgres --set transactions=short", 4);
-}
-
-#[test]
 fn the_built_in_store_passes() {
     let Some(example) = example_if("true") else { return };
     assert_passes(&example, "", 12);
@@ -155,33 +147,6 @@ ordeal.serve_store(Store, sys.argv[1], int(sys.argv[2]))
     }
 }
 
-/// The server notes a failed write in a file, and behaves as `after` says at the next start. Its first start is slow,
-/// so that a restart on a busy machine has time.
-#[test]
-#[ignore = "long"]
-fn slow_a_server_that_serves_without_its_data_fails_and_one_that_exits_is_weak() {
-    for (after, code) in [("Store.read = unreadable", 12), ("sys.exit('damaged')", 0)] {
-        let Some(example) = example_if(SQLITE) else { return };
-        let fault = format!(
-            "def main() -> None:\n    import os, time\n    os.listdir() or time.sleep(2)\n    transaction = Store.transaction\n    \
-             def unreadable(self, key):\n        self.db.execute('ROLLBACK')\n        raise ordeal.Failed('invalid page')\n    \
-             @contextmanager\n    def noting(self):\n        try:\n            with transaction(self):\n                yield\n        \
-             except sqlite3.OperationalError:\n            os.makedirs('damaged', exist_ok=True)\n            raise\n    \
-             Store.transaction = noting\n    if os.path.exists('damaged'):\n        {after}\n"
-        );
-        example.edit("sqlite_server.py", "def main() -> None:\n", &fault);
-        let flags = "--system . --skip-first-start --faults write-error --states 1 --recovery-timeout 10s";
-        let result = example.json(&format!("crash-test --seed 1 --operations 200 {flags}"), code);
-        let is_weak =
-            result["weak"].as_array().unwrap().iter().any(|weakness| weakness["kind"] == "refused-states");
-        assert_eq!(is_weak, code == 0, "{result}");
-        if code != 0 {
-            assert_eq!(result["findings"][0]["needs"], "write-error", "{result}");
-            example.json("crash-test --recheck ordeal-runs/crash-tests/latest/failure-1", code);
-        }
-    }
-}
-
 #[test]
 fn a_server_that_does_not_restart_fails_with_its_escaped_output() {
     let Some(example) = example_if(SQLITE) else { return };
@@ -276,4 +241,47 @@ fn bad_input_and_a_missing_fuse_are_explained() {
     execute(command.current_dir(example.0.path())).exits(13).reports_error("FUSE");
     example.edit("system.toml", "max_nodes = 1", "min_nodes = 3");
     example.run("crash-test --system .").exits(2).reports_error("3 nodes");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn postgres_passes() {
+        let Some(example) = example_if("ls /usr/lib/postgresql/*/bin/initdb") else { return };
+        // With prepared transactions, some states show a known bug.
+        assert_passes(&example, "--system postgres --set transactions=short", 4);
+    }
+
+    /// The server notes a failed write in a file, and behaves as `after` says at the next start. Its first start is slow,
+    /// so that a restart on a busy machine has time.
+    #[test]
+    #[ignore = "long"]
+    fn a_server_that_serves_without_its_data_fails_and_one_that_exits_is_weak() {
+        for (after, code) in [("Store.read = unreadable", 12), ("sys.exit('damaged')", 0)] {
+            let Some(example) = example_if(SQLITE) else { return };
+            let fault = format!(
+                "def main() -> None:\n    import os, time\n    os.listdir() or time.sleep(2)\n    transaction = Store.transaction\n    \
+                 def unreadable(self, key):\n        self.db.execute('ROLLBACK')\n        raise ordeal.Failed('invalid page')\n    \
+                 @contextmanager\n    def noting(self):\n        try:\n            with transaction(self):\n                yield\n        \
+                 except sqlite3.OperationalError:\n            os.makedirs('damaged', exist_ok=True)\n            raise\n    \
+                 Store.transaction = noting\n    if os.path.exists('damaged'):\n        {after}\n"
+            );
+            example.edit("sqlite_server.py", "def main() -> None:\n", &fault);
+            let flags =
+                "--system . --skip-first-start --faults write-error --states 1 --recovery-timeout 10s";
+            let result = example.json(&format!("crash-test --seed 1 --operations 200 {flags}"), code);
+            let is_weak = result["weak"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .any(|weakness| weakness["kind"] == "refused-states");
+            assert_eq!(is_weak, code == 0, "{result}");
+            if code != 0 {
+                assert_eq!(result["findings"][0]["needs"], "write-error", "{result}");
+                example.json("crash-test --recheck ordeal-runs/crash-tests/latest/failure-1", code);
+            }
+        }
+    }
 }

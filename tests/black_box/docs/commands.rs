@@ -89,17 +89,6 @@ fn the_first_example_of_the_readme_finds_the_bug_of_etcd() {
     assert_eq!(crate::json(&output.exits(10).stdout)["problems"][0]["kind"], "anomaly");
 }
 
-/// A busy machine gets through too few episodes in the ten seconds of the first example.
-#[test]
-#[ignore = "long"]
-fn slow_the_readme_finds_the_bug_of_etcd() {
-    // The first example needs etcd 3.4.16, which loses writes on a single node. Debian's release has the fix.
-    let has_etcd = require(&[Need::SimulatedDisks, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")]);
-    // CI runs the cargo commands.
-    let skips = |line: &str| line.starts_with("cargo ") || (line.contains("etcd-single.toml") && !has_etcd);
-    assert!(follow("README.md", skips) >= 2 + usize::from(has_etcd));
-}
-
 #[test]
 fn the_readme_shows_its_system_file_unchanged() {
     let block = concat!("```toml\n", include_str!("../../../examples/etcd-single.toml"), "```\n");
@@ -130,24 +119,6 @@ fn the_job_queue_tutorial_quotes_its_example() {
         for line in block.lines().take_while(|line| *line != "```") {
             assert!(lines.contains(&line.trim()), "the example lacks `{line}`");
         }
-    }
-}
-
-/// The page installs a library, and waits half a minute for the jobs that it loses.
-#[test]
-#[ignore = "long"]
-fn slow_the_job_queue_tutorial_works_as_written() {
-    let postgres = Need::Command("ls /usr/lib/postgresql/*/bin/initdb || command -v initdb");
-    if require(&[Need::KernelNetwork, postgres]) {
-        assert_eq!(follow("docs/job-queue-tutorial.md", |_| false), 1);
-    }
-}
-
-#[test]
-#[ignore = "long"]
-fn slow_the_crash_test_tutorial_finds_the_loss_in_git() {
-    if require(&[Need::SimulatedDisks, Need::Command("git help -c | grep -qx core.fsync")]) {
-        assert_eq!(follow("docs/crash-test.md", |_| false), 5);
     }
 }
 
@@ -189,4 +160,38 @@ fn every_command_has_a_man_page() {
         assert!(roff.contains(&format!(".TH {page} 1")) && roff.contains(text), "{roff}");
     }
     execute(&mut ordeal(["man", "/dev/null/man1"])).exits(13).reports_error("/dev/null/man1");
+}
+
+mod slow {
+    use super::*;
+
+    /// A busy machine gets through too few episodes in the ten seconds of the first example.
+    #[test]
+    #[ignore = "long"]
+    fn the_readme_finds_the_bug_of_etcd() {
+        // The first example needs etcd 3.4.16, which loses writes on a single node. Debian's release has the fix.
+        let has_etcd = require(&[Need::SimulatedDisks, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")]);
+        // CI runs the cargo commands.
+        let skips =
+            |line: &str| line.starts_with("cargo ") || (line.contains("etcd-single.toml") && !has_etcd);
+        assert!(follow("README.md", skips) >= 2 + usize::from(has_etcd));
+    }
+
+    /// The page installs a library, and waits half a minute for the jobs that it loses.
+    #[test]
+    #[ignore = "long"]
+    fn the_job_queue_tutorial_works_as_written() {
+        let postgres = Need::Command("ls /usr/lib/postgresql/*/bin/initdb || command -v initdb");
+        if require(&[Need::KernelNetwork, postgres]) {
+            assert_eq!(follow("docs/job-queue-tutorial.md", |_| false), 1);
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn the_crash_test_tutorial_finds_the_loss_in_git() {
+        if require(&[Need::SimulatedDisks, Need::Command("git help -c | grep -qx core.fsync")]) {
+            assert_eq!(follow("docs/crash-test.md", |_| false), 5);
+        }
+    }
 }

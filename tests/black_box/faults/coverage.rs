@@ -65,25 +65,6 @@ fn weak_kinds(summary: &Value) -> Vec<&str> {
 
 #[test]
 #[ignore = "long"]
-fn slow_every_episode_reaches_its_situation_and_shows_the_evidence() {
-    let example = Example::new();
-    if !require(&[Need::PacketFaults, Need::SimulatedDisks, Need::ClockFaults]) {
-        return;
-    }
-    let plan = example.json("run --groups 2 --dry-run", 0);
-    let drawn =
-        plan["faults"].as_array().unwrap().iter().map(|fault| fault["fault"]["name"].as_str().unwrap());
-    let names = EPISODES.map(|(name, _)| name);
-    assert_eq!(BTreeSet::from_iter(drawn), BTreeSet::from(names));
-    // A correct cluster may refuse to be steered, so each episode gets three turns.
-    example.write("episodes", &timed_episodes("set nodes 3\nset groups 2\nset time 10s", &names.repeat(3)));
-    let summary = example.json("run --schedule episodes --seed 1", 0);
-    EPISODES.iter().for_each(|(name, evidence)| assert_reached(&summary, name, evidence));
-    assert_eq!(weak_kinds(&summary), [""; 0]);
-}
-
-#[test]
-#[ignore = "long"]
 fn the_stored_schedule_keeps_the_conditions_that_a_run_drew() {
     let example = Example::new();
     if !require(&[Need::PacketFaults, Need::SimulatedDisks]) {
@@ -173,28 +154,6 @@ fn a_short_run_names_the_kinds_that_it_never_injected_and_keeps_the_given_failov
 
 #[test]
 #[ignore = "long"]
-fn slow_clients_alone_show_a_failover_of_etcd() {
-    let Some(example) = Example::needing("etcd") else { return };
-    example.run("system init etcd --from etcd").exits(0);
-    let file = example.read("etcd/system.toml");
-    let (from, to) = (file.find("[leader]").unwrap(), file.find("[client]").unwrap());
-    example.write("etcd/system.toml", &[&file[..from], &file[to..]].concat());
-    // A node whose loss changes nothing is not tried again, so the search finds a leader that stays in place. Without
-    // pre-vote, every follower that rejoins would force an election.
-    example.edit("etcd/system.toml", "enable-grpc-gateway", "pre-vote: true\nenable-grpc-gateway");
-    // An outage shows once three writes have failed at one node. Here, each node has eight clients that write, and each
-    // of them times out at least twice before the election.
-    let settings = "set system etcd/system.toml\nset set election_ms=2000\nset op-timeout 800ms\n\
-                    set faults partition\nset time 36s";
-    example
-        .write("episodes", &timed_episodes(settings, &["depose-leader"; 5]).replace("for 1\n", "for 15\n"));
-    let summary = example.json("run --schedule episodes --workload register --clients 72 --rate 150", 0);
-    assert_reached(&summary, "depose-leader", "acknowledges writes after");
-    assert!(summary["coverage"]["failover_ms"].as_u64() >= Some(400), "{}", summary["coverage"]);
-}
-
-#[test]
-#[ignore = "long"]
 fn redis_cluster_loses_writes_when_one_of_its_leaders_is_replaced() {
     let Some(example) = Example::needing("redis") else { return };
     example.copy_example("redis-cluster", "system.toml");
@@ -203,29 +162,6 @@ fn redis_cluster_loses_writes_when_one_of_its_leaders_is_replaced() {
     let summary = example.json("run --system . --schedule episodes --set node_timeout_ms=500", 10);
     assert_reached(&summary, "depose-leader", "cut n");
     assert!(summary["coverage"]["failover_ms"].as_u64() >= Some(400), "{}", summary["coverage"]);
-}
-
-#[test]
-#[ignore = "long"]
-fn slow_etcd_takes_every_admin_action() {
-    let Some(example) = Example::needing("etcd") else { return };
-    let settings = "set system etcd\nset set election_ms=300\nset set snapshot_count=20\n\
-                    set faults kill,partition,members,transfer\nset time 1s";
-    let names = ["depose-leader", "transfer", "action-compact", "action-defragment", "lagging-follower"];
-    example
-        .write("episodes", &timed_episodes(settings, &[&names.repeat(2)[..], &["reconfigure"; 2]].concat()));
-    let summary = example.json("run --schedule episodes --workload register --rate 100", 0);
-    for (name, evidence) in [
-        ("transfer", "transfer g1"),
-        ("action-compact", "revision"),
-        ("action-defragment", "defragment on n"),
-        ("reconfigure", "started empty"),
-    ] {
-        assert_reached(&summary, name, evidence);
-    }
-    let episodes = summary["coverage"]["episodes"].to_string();
-    assert!(episodes.contains("installed a snapshot"), "{episodes}");
-    assert!(episodes.contains("caught up to index"), "the probe of the applied index works: {episodes}");
 }
 
 /// Like etcd, this server exits at once when it is started as a member that has been removed.
@@ -276,4 +212,77 @@ fn older_files_keep_a_node_of_the_store_out() {
     let settings = "set nodes 3\nset faults kill,partition\nset failover 300ms\nset time 1s";
     example.write("episodes", &patient_episodes(settings, &["rollback"; 2]));
     assert_reached(&example.json("run --schedule episodes", 0), "rollback", "stayed out");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn every_episode_reaches_its_situation_and_shows_the_evidence() {
+        let example = Example::new();
+        if !require(&[Need::PacketFaults, Need::SimulatedDisks, Need::ClockFaults]) {
+            return;
+        }
+        let plan = example.json("run --groups 2 --dry-run", 0);
+        let drawn =
+            plan["faults"].as_array().unwrap().iter().map(|fault| fault["fault"]["name"].as_str().unwrap());
+        let names = EPISODES.map(|(name, _)| name);
+        assert_eq!(BTreeSet::from_iter(drawn), BTreeSet::from(names));
+        // A correct cluster may refuse to be steered, so each episode gets three turns.
+        example
+            .write("episodes", &timed_episodes("set nodes 3\nset groups 2\nset time 10s", &names.repeat(3)));
+        let summary = example.json("run --schedule episodes --seed 1", 0);
+        EPISODES.iter().for_each(|(name, evidence)| assert_reached(&summary, name, evidence));
+        assert_eq!(weak_kinds(&summary), [""; 0]);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn clients_alone_show_a_failover_of_etcd() {
+        let Some(example) = Example::needing("etcd") else { return };
+        example.run("system init etcd --from etcd").exits(0);
+        let file = example.read("etcd/system.toml");
+        let (from, to) = (file.find("[leader]").unwrap(), file.find("[client]").unwrap());
+        example.write("etcd/system.toml", &[&file[..from], &file[to..]].concat());
+        // A node whose loss changes nothing is not tried again, so the search finds a leader that stays in place. Without
+        // pre-vote, every follower that rejoins would force an election.
+        example.edit("etcd/system.toml", "enable-grpc-gateway", "pre-vote: true\nenable-grpc-gateway");
+        // An outage shows once three writes have failed at one node. Here, each node has eight clients that write, and each
+        // of them times out at least twice before the election.
+        let settings = "set system etcd/system.toml\nset set election_ms=2000\nset op-timeout 800ms\n\
+                        set faults partition\nset time 36s";
+        example.write(
+            "episodes",
+            &timed_episodes(settings, &["depose-leader"; 5]).replace("for 1\n", "for 15\n"),
+        );
+        let summary = example.json("run --schedule episodes --workload register --clients 72 --rate 150", 0);
+        assert_reached(&summary, "depose-leader", "acknowledges writes after");
+        assert!(summary["coverage"]["failover_ms"].as_u64() >= Some(400), "{}", summary["coverage"]);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn etcd_takes_every_admin_action() {
+        let Some(example) = Example::needing("etcd") else { return };
+        let settings = "set system etcd\nset set election_ms=300\nset set snapshot_count=20\n\
+                        set faults kill,partition,members,transfer\nset time 1s";
+        let names = ["depose-leader", "transfer", "action-compact", "action-defragment", "lagging-follower"];
+        example.write(
+            "episodes",
+            &timed_episodes(settings, &[&names.repeat(2)[..], &["reconfigure"; 2]].concat()),
+        );
+        let summary = example.json("run --schedule episodes --workload register --rate 100", 0);
+        for (name, evidence) in [
+            ("transfer", "transfer g1"),
+            ("action-compact", "revision"),
+            ("action-defragment", "defragment on n"),
+            ("reconfigure", "started empty"),
+        ] {
+            assert_reached(&summary, name, evidence);
+        }
+        let episodes = summary["coverage"]["episodes"].to_string();
+        assert!(episodes.contains("installed a snapshot"), "{episodes}");
+        assert!(episodes.contains("caught up to index"), "the probe of the applied index works: {episodes}");
+    }
 }

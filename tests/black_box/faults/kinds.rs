@@ -235,36 +235,6 @@ fn every_place_takes_a_kind_that_no_released_type_has() {
     check_every_place(&bench, "sync-stall", "");
 }
 
-/// Follows CONTRIBUTING.md in a copy of the working tree, with a build directory of its own.
-#[test]
-#[ignore = "long"]
-fn slow_the_kind_in_the_guide_touches_three_files_and_every_place_takes_it() {
-    let Some(mut bench) = Bench::new() else { return };
-    if !require(&[Need::Program("git")]) {
-        return;
-    }
-    let tree = Example(tempfile::tempdir().unwrap());
-    let copy = format!("git ls-files -z | tar -c --null -T- | tar -xC '{}'", tree.0.path().display());
-    shell(Path::new(env!("CARGO_MANIFEST_DIR")), &copy);
-
-    let guide = tree.read("CONTRIBUTING.md");
-    let section = guide.split_once("### A fault kind").unwrap().1;
-    let mut blocks = section.split("```rust\n").skip(1).map(|block| block.split_once("```").unwrap().0);
-    let kinds = "harness/system/src/faults/kind.rs";
-    tree.edit(kinds, "    SlowDisks,\n", "    SlowDisks,\n    SlowSync,\n");
-    tree.edit(kinds, "Kind::SlowDisks =>", &format!("{}Kind::SlowDisks =>", blocks.next().unwrap()));
-    tree.write("harness/plan/src/faults/slow_sync.rs", blocks.next().unwrap());
-    let table = "harness/plan/src/faults/mod.rs";
-    tree.edit(table, "mod slow_disks;", "mod slow_disks;\nmod slow_sync;");
-    let row = "FaultKind::SlowSync => &slow_sync::DEFINITION,\nFaultKind::SlowDisks =>";
-    tree.edit(table, "FaultKind::SlowDisks =>", row);
-
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fault-example");
-    shell(tree.0.path(), &format!("'{}' build --locked --target-dir '{}'", env!("CARGO"), target.display()));
-    bench.binary = target.join("debug/ordeal");
-    check_every_place(&bench, "slow-sync", " 50ms");
-}
-
 /// Uses a kind of the family `disk` in each place that names faults. `parameters` follow its victims.
 fn check_every_place(bench: &Bench, kind: &str, parameters: &str) {
     // Flags.
@@ -310,4 +280,41 @@ fn shell(dir: &Path, script: &str) {
         Command::new("sh").args(["-ec", script]).current_dir(dir).status().unwrap().success(),
         "{script}"
     );
+}
+
+mod slow {
+    use super::*;
+
+    /// Follows CONTRIBUTING.md in a copy of the working tree, with a build directory of its own.
+    #[test]
+    #[ignore = "long"]
+    fn the_kind_in_the_guide_touches_three_files_and_every_place_takes_it() {
+        let Some(mut bench) = Bench::new() else { return };
+        if !require(&[Need::Program("git")]) {
+            return;
+        }
+        let tree = Example(tempfile::tempdir().unwrap());
+        let copy = format!("git ls-files -z | tar -c --null -T- | tar -xC '{}'", tree.0.path().display());
+        shell(Path::new(env!("CARGO_MANIFEST_DIR")), &copy);
+
+        let guide = tree.read("CONTRIBUTING.md");
+        let section = guide.split_once("### A fault kind").unwrap().1;
+        let mut blocks = section.split("```rust\n").skip(1).map(|block| block.split_once("```").unwrap().0);
+        let kinds = "harness/system/src/faults/kind.rs";
+        tree.edit(kinds, "    SlowDisks,\n", "    SlowDisks,\n    SlowSync,\n");
+        tree.edit(kinds, "Kind::SlowDisks =>", &format!("{}Kind::SlowDisks =>", blocks.next().unwrap()));
+        tree.write("harness/plan/src/faults/slow_sync.rs", blocks.next().unwrap());
+        let table = "harness/plan/src/faults/mod.rs";
+        tree.edit(table, "mod slow_disks;", "mod slow_disks;\nmod slow_sync;");
+        let row = "FaultKind::SlowSync => &slow_sync::DEFINITION,\nFaultKind::SlowDisks =>";
+        tree.edit(table, "FaultKind::SlowDisks =>", row);
+
+        let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fault-example");
+        shell(
+            tree.0.path(),
+            &format!("'{}' build --locked --target-dir '{}'", env!("CARGO"), target.display()),
+        );
+        bench.binary = target.join("debug/ordeal");
+        check_every_place(&bench, "slow-sync", " 50ms");
+    }
 }

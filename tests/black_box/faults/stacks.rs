@@ -132,24 +132,6 @@ fn each_role_is_killed_first_however_slow_the_commands_are() {
 
 #[test]
 #[ignore = "long"]
-fn slow_a_run_of_the_default_length_is_extended_until_each_kind_has_had_a_turn() {
-    let Some(example) = stack(&[]) else { return };
-    // The node ignores its first stop signal, so the first episode takes longer than the default time.
-    let start = r#"[ -e ran ] || trap "" TERM; touch ran; echo started; exec sleep 600"#;
-    let system = format!(
-        "name = 'slow'\ncommands = {{ dir = 'commands' }}\nready = {{ log = 'started' }}\nstop_grace_period = '31s'\n\
-         process = [{{ command = ['sh', '-c', '{start}'] }}]\n"
-    );
-    example.write("system.toml", &system);
-    let summary = example.json("run --system . --nodes 1 --faults stop,pause --first kill --seed 1", 0);
-    assert_eq!(weakness(&summary, "never injected"), None, "{summary}");
-    let last = summary["coverage"]["episodes"].as_array().and_then(|all| all.last()).expect("an episode");
-    assert!(last["from_ns"].as_u64() > Some(30_000_000_000), "{summary}");
-    assert!(summary["settings"]["time_ms"].as_u64() > Some(30_000), "{summary}");
-}
-
-#[test]
-#[ignore = "long"]
 fn a_run_is_weak_if_it_spares_a_role_or_nothing_runs_during_its_faults() {
     let Some(example) = stack(&[]) else { return };
     example.write("faults", "set time 2s\n0.2 pause n3 for 1.5\n");
@@ -322,4 +304,26 @@ fn a_night_has_long_outages_and_shows_the_table() {
     assert_eq!(faults, [1, 0], "{report}");
     assert!(example.read("ordeal-nightly/index.html").contains("<th>clock</th><th>db</th><th>worker</th>"));
     assert!(example.read("ordeal-nightly/summary.md").contains("never"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_run_of_the_default_length_is_extended_until_each_kind_has_had_a_turn() {
+        let Some(example) = stack(&[]) else { return };
+        // The node ignores its first stop signal, so the first episode takes longer than the default time.
+        let start = r#"[ -e ran ] || trap "" TERM; touch ran; echo started; exec sleep 600"#;
+        let system = format!(
+            "name = 'slow'\ncommands = {{ dir = 'commands' }}\nready = {{ log = 'started' }}\nstop_grace_period = '31s'\n\
+             process = [{{ command = ['sh', '-c', '{start}'] }}]\n"
+        );
+        example.write("system.toml", &system);
+        let summary = example.json("run --system . --nodes 1 --faults stop,pause --first kill --seed 1", 0);
+        assert_eq!(weakness(&summary, "never injected"), None, "{summary}");
+        let last = summary["coverage"]["episodes"].as_array().and_then(|all| all.last()).expect("an episode");
+        assert!(last["from_ns"].as_u64() > Some(30_000_000_000), "{summary}");
+        assert!(summary["settings"]["time_ms"].as_u64() > Some(30_000), "{summary}");
+    }
 }

@@ -144,18 +144,6 @@ fn ignored_signals_cut_no_transfer_short() {
     assert!(stall_count(&summary) > 0, "{summary}");
 }
 
-/// Each child that exits signals the whole process, and any of its threads may take that.
-#[test]
-#[ignore = "long"]
-fn slow_twenty_runs_with_stalls_give_no_false_alarm() {
-    let Some(project) = undisturbed(true) else { return };
-    for seed in 1..=20 {
-        let summary = run(&project, &format!("--faults stalls --seed {seed}"), 5, HAS_STALLED, 0);
-        assert!(stall_count(&summary) > 0, "{summary}");
-        assert_eq!(summary["weak"], serde_json::json!([]));
-    }
-}
-
 /// The program is also static and stripped, which leaves only `.eh_frame` to list its functions.
 #[test]
 fn a_process_whose_first_thread_has_left_is_stalled() {
@@ -190,4 +178,20 @@ fn free_threaded_python_is_stalled_like_any_program() {
     let summary = run(&project, "--faults stalls", 5, HAS_STALLED, 0);
     assert!(stall_count(&summary) > 0, "{summary}");
     assert_eq!(summary["coverage"]["stalls"]["python_processes"], 0, "{summary}");
+}
+
+mod slow {
+    use super::*;
+
+    /// Each child that exits signals the whole process, and any of its threads may take that.
+    #[test]
+    #[ignore = "long"]
+    fn twenty_runs_with_stalls_give_no_false_alarm() {
+        let Some(project) = undisturbed(true) else { return };
+        for seed in 1..=20 {
+            let summary = run(&project, &format!("--faults stalls --seed {seed}"), 5, HAS_STALLED, 0);
+            assert!(stall_count(&summary) > 0, "{summary}");
+            assert_eq!(summary["weak"], serde_json::json!([]));
+        }
+    }
 }

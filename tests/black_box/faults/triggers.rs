@@ -114,30 +114,6 @@ fn a_held_call_is_struck_exactly_and_the_schedule_replays() {
 
 #[test]
 #[ignore = "long"]
-fn slow_crash_points_find_a_window_between_two_calls_and_pass_the_repair() {
-    let Some(example) = example() else { return };
-    // Episodes with a time all run, however slow the machine is.
-    let write_schedule = |count| {
-        let episodes =
-            (0..count).map(|seed| format!("0 episode crash-point during steady seed {seed} for 0.1\n"));
-        example.write(
-            "schedule",
-            &format!("set system saver.toml\nset time 1s\n{}", String::from_iter(episodes)),
-        );
-    };
-    write_schedule(3);
-    let summary = example.json("run --schedule schedule --set careless=no", 0);
-    assert!(struck(&summary, "crash_points").len() >= 3, "{summary}");
-    write_schedule(12);
-    let summary = example.json("run --schedule schedule", 10);
-    assert_eq!(summary["coverage"]["disk_model"], "ext4");
-    assert!(example.read("ordeal-runs/latest/schedule").contains("episode crash-point during"));
-    let report = example.read("ordeal-runs/latest/report.html");
-    assert!(report.contains("saved # keys &lt;b&gt;") && !report.contains("keys <b>"));
-}
-
-#[test]
-#[ignore = "long"]
 fn a_system_without_power_losses_is_killed_at_its_calls() {
     let Some(example) = example() else { return };
     assert!(!example.run("run --system saver.toml --dry-run").exits(0).stdout.contains("kill-point"));
@@ -335,4 +311,32 @@ fn a_report_of_corruption_fails_a_run_without_damage() {
         summary["findings"][0]["what"].as_str().unwrap().starts_with("n1 reports corruption"),
         "{summary}"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn crash_points_find_a_window_between_two_calls_and_pass_the_repair() {
+        let Some(example) = example() else { return };
+        // Episodes with a time all run, however slow the machine is.
+        let write_schedule = |count| {
+            let episodes =
+                (0..count).map(|seed| format!("0 episode crash-point during steady seed {seed} for 0.1\n"));
+            example.write(
+                "schedule",
+                &format!("set system saver.toml\nset time 1s\n{}", String::from_iter(episodes)),
+            );
+        };
+        write_schedule(3);
+        let summary = example.json("run --schedule schedule --set careless=no", 0);
+        assert!(struck(&summary, "crash_points").len() >= 3, "{summary}");
+        write_schedule(12);
+        let summary = example.json("run --schedule schedule", 10);
+        assert_eq!(summary["coverage"]["disk_model"], "ext4");
+        assert!(example.read("ordeal-runs/latest/schedule").contains("episode crash-point during"));
+        let report = example.read("ordeal-runs/latest/report.html");
+        assert!(report.contains("saved # keys &lt;b&gt;") && !report.contains("keys <b>"));
+    }
 }

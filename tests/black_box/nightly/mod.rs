@@ -550,24 +550,6 @@ fn a_night_measures_its_time_under_faults_and_its_own_processor_time() {
 }
 
 #[test]
-#[ignore = "long"]
-fn slow_failovers_make_a_night_raise_its_speed() {
-    let Some(example) = Example::needing("etcd") else { return };
-    let fixture = Fixture(example.0);
-    let config =
-        "canary = []\nprofile = [{name = 'elections', args = ['--nemesis=depose-leader', '--rate=50']}]";
-    fixture.write("config.toml", config);
-    let line = "nightly --system etcd --set election_ms=3000 --budget 1h --jobs 1 --run-time 24s --config config.toml";
-    let night = fixture.start(line, |log| log.contains("speed 5, because"));
-    wait_until("a run has that speed", || {
-        let runs = fixture.list("ordeal-nightly/work").into_iter();
-        runs.filter_map(|dir| fs::read_to_string(dir.join("stderr.txt")).ok())
-            .any(|it| it.contains("5 times faster"))
-    });
-    terminate(night);
-}
-
-#[test]
 fn bad_input_and_a_full_disk_leave_earlier_results_intact() {
     let fixture = Fixture::new("canary = []");
     fixture.run("nightly --store s --budget 1s --config config.toml").exits(14);
@@ -667,4 +649,26 @@ fn an_upgrade_replaces_every_node_and_so_does_its_replay() {
     }
     fixture.node("new", "mkdir \"$0.once\" && exit 1");
     fixture.run(&format!("{line} --faults none")).exits(12).stderr_has("exited unexpectedly");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn slow_failovers_make_a_night_raise_its_speed() {
+        let Some(example) = Example::needing("etcd") else { return };
+        let fixture = Fixture(example.0);
+        let config =
+            "canary = []\nprofile = [{name = 'elections', args = ['--nemesis=depose-leader', '--rate=50']}]";
+        fixture.write("config.toml", config);
+        let line = "nightly --system etcd --set election_ms=3000 --budget 1h --jobs 1 --run-time 24s --config config.toml";
+        let night = fixture.start(line, |log| log.contains("speed 5, because"));
+        wait_until("a run has that speed", || {
+            let runs = fixture.list("ordeal-nightly/work").into_iter();
+            runs.filter_map(|dir| fs::read_to_string(dir.join("stderr.txt")).ok())
+                .any(|it| it.contains("5 times faster"))
+        });
+        terminate(night);
+    }
 }

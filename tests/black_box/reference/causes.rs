@@ -29,29 +29,6 @@ struct Failure {
     has_true_line: bool,
 }
 
-#[test]
-#[ignore = "long"]
-fn slow_failures_lead_to_their_causes() {
-    if !is_supported() {
-        return;
-    }
-    let wanted = std::env::var("ORDEAL_REFERENCE_FAILURES")
-        .map_or(FAILURES_DEFAULT, |text| text.parse().expect("a number of failures"));
-    let found = AtomicUsize::new(0);
-    let results = concurrently(0..wanted * DRAWS_PER_FAILURE_MAX, |number| {
-        if found.load(Ordering::Relaxed) >= wanted {
-            return None;
-        }
-        let failure = Failure::of_seed(FIRST_SEED + number as u64)?;
-        found.fetch_add(1, Ordering::Relaxed);
-        Some(failure)
-    });
-    // Runs that were under way count too. Leaving them out would favour the failures that show quickly.
-    let failures = Vec::from_iter(results.into_iter().flatten());
-    print_figures(&failures);
-    assert!(failures.len() >= wanted, "only {} runs failed", failures.len());
-}
-
 impl Failure {
     /// Runs a draw, and prints its line if it fails.
     fn of_seed(seed: u64) -> Option<Failure> {
@@ -129,4 +106,31 @@ fn print_figures(failures: &[Failure]) {
         "{} of {defects} defects make more than {GROUPS_PER_DEFECT_MAX} groups: {groups_by_defect:#?}",
         groups_by_defect.len()
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn failures_lead_to_their_causes() {
+        if !is_supported() {
+            return;
+        }
+        let wanted = std::env::var("ORDEAL_REFERENCE_FAILURES")
+            .map_or(FAILURES_DEFAULT, |text| text.parse().expect("a number of failures"));
+        let found = AtomicUsize::new(0);
+        let results = concurrently(0..wanted * DRAWS_PER_FAILURE_MAX, |number| {
+            if found.load(Ordering::Relaxed) >= wanted {
+                return None;
+            }
+            let failure = Failure::of_seed(FIRST_SEED + number as u64)?;
+            found.fetch_add(1, Ordering::Relaxed);
+            Some(failure)
+        });
+        // Runs that were under way count too. Leaving them out would favour the failures that show quickly.
+        let failures = Vec::from_iter(results.into_iter().flatten());
+        print_figures(&failures);
+        assert!(failures.len() >= wanted, "only {} runs failed", failures.len());
+    }
 }

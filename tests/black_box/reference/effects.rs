@@ -6,17 +6,6 @@ use reference::{Defect, Fault};
 
 use super::run::{Run, concurrently, is_supported};
 
-#[test]
-#[ignore = "long"]
-fn slow_each_defect_takes_effect() {
-    if !is_supported() {
-        return;
-    }
-    let results = concurrently(Defect::ALL.iter().copied(), check_effect);
-    let failures = Vec::from_iter(results.into_iter().filter_map(Result::err));
-    assert!(failures.is_empty(), "{failures:#?}");
-}
-
 /// Repeats the fault that the defect needs, until the defect has taken effect.
 fn check_effect(defect: Defect) -> Result<(), String> {
     let flags = [format!("--set=defects={}", defect.name()), format!("--workload={}", defect.workloads()[0])];
@@ -44,5 +33,20 @@ fn faults_for(defect: Defect) -> &'static str {
         (_, Fault::LostContact) => "1 partition isolate leader for 2\n4 partition isolate follower for 1",
         (_, Fault::Pause) => "1 pause leader for 1",
         (_, Fault::DiskError) => "1 disk leader fails 1 for 1",
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn each_defect_takes_effect() {
+        if !is_supported() {
+            return;
+        }
+        let results = concurrently(Defect::ALL.iter().copied(), check_effect);
+        let failures = Vec::from_iter(results.into_iter().filter_map(Result::err));
+        assert!(failures.is_empty(), "{failures:#?}");
     }
 }

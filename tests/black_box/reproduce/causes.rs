@@ -252,36 +252,6 @@ fn every_place_describes_the_shrunk_run_and_names_what_its_power_loss_undid() {
 }
 
 #[test]
-#[ignore = "long"]
-fn slow_a_node_that_prints_a_gigabyte_costs_little_memory_and_disk() {
-    test_support::cluster_slots(2);
-    let flood = "import sys\nfor _ in range(1 << 16): sys.stdout.buffer.write(b'<\\x1b\\xff' + b'x' * 16380 + b'\\n')";
-    let Some(example) = example(&format!("{flood}\nargs = parser.parse_args()")) else { return };
-    example.edit(
-        "system.toml",
-        "log = \"^listening\"",
-        "send = \"{\\\"f\\\": \\\"role\\\"}\\n\"\nexpect = \"primary\"",
-    );
-    example.edit("system.toml", "name = \"example\"", "name = \"example\"\nstart_timeout = \"10m\"");
-    let measure = "import resource, subprocess, sys
-subprocess.run(sys.argv[1:], check=True, stdout=subprocess.DEVNULL)
-print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";
-    for line in ["run --system system.toml --nodes 1 --faults none --time 1s", "logs", "report --again"] {
-        let mut command = Command::new("python3");
-        command
-            .args(["-c", measure, ORDEAL])
-            .args(line.split(' '))
-            .current_dir(&example.0)
-            .env_remove("ORDEAL_STORE");
-        let peak_kib: u64 = execute(&mut command).exits(0).stdout.trim().parse().unwrap();
-        assert!(peak_kib < 200 << 10, "{line}: {peak_kib} KiB");
-    }
-    let logs = example.run("logs").exits(0).stdout;
-    assert!(logs.len() < 20 << 20 && logs.contains("MiB of the log of n1 were not kept") && is_plain(&logs));
-    assert!(example.read("ordeal-runs/latest/report.html").len() < 2 << 20);
-}
-
-#[test]
 fn power_losses_alone_are_not_reported_as_disk_faults() {
     let Some(example) = Example::with_simulated_disk("true") else { return };
     let settings = "set faults power\nset audit true\nset nodes 3\nset time 1s";
@@ -299,4 +269,40 @@ fn a_run_with_version_1_of_log_times_diagnosis_and_reproduction_opens() {
     assert_eq!(json(&run_here(&["show", "run", "--json"]))["diagnosis"]["effect"], "lost");
     run_here(&["export", "run", "-o", "bug"]);
     assert!(fs::read_to_string(dir.path().join("bug/README.md")).unwrap().contains("in 2 of 2"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_node_that_prints_a_gigabyte_costs_little_memory_and_disk() {
+        test_support::cluster_slots(2);
+        let flood = "import sys\nfor _ in range(1 << 16): sys.stdout.buffer.write(b'<\\x1b\\xff' + b'x' * 16380 + b'\\n')";
+        let Some(example) = example(&format!("{flood}\nargs = parser.parse_args()")) else { return };
+        example.edit(
+            "system.toml",
+            "log = \"^listening\"",
+            "send = \"{\\\"f\\\": \\\"role\\\"}\\n\"\nexpect = \"primary\"",
+        );
+        example.edit("system.toml", "name = \"example\"", "name = \"example\"\nstart_timeout = \"10m\"");
+        let measure = "import resource, subprocess, sys
+subprocess.run(sys.argv[1:], check=True, stdout=subprocess.DEVNULL)
+print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";
+        for line in ["run --system system.toml --nodes 1 --faults none --time 1s", "logs", "report --again"] {
+            let mut command = Command::new("python3");
+            command
+                .args(["-c", measure, ORDEAL])
+                .args(line.split(' '))
+                .current_dir(&example.0)
+                .env_remove("ORDEAL_STORE");
+            let peak_kib: u64 = execute(&mut command).exits(0).stdout.trim().parse().unwrap();
+            assert!(peak_kib < 200 << 10, "{line}: {peak_kib} KiB");
+        }
+        let logs = example.run("logs").exits(0).stdout;
+        assert!(
+            logs.len() < 20 << 20 && logs.contains("MiB of the log of n1 were not kept") && is_plain(&logs)
+        );
+        assert!(example.read("ordeal-runs/latest/report.html").len() < 2 << 20);
+    }
 }

@@ -472,20 +472,24 @@ fn the_rust_sdk_reports_across_restarts_and_over_a_night() {
     );
 }
 
-#[test]
-#[ignore = "long"]
-fn slow_a_retry_that_charges_twice_is_caught_by_the_example_and_passes_once_fixed() {
-    let needs = [
-        Need::PacketFaults,
-        Need::Program("curl"),
-        Need::Command("ls /usr/lib/postgresql/*/bin/initdb && /usr/bin/python3 -c 'import psycopg2'"),
-    ];
-    let Some(example) = project(&needs, "", &[]) else { return };
-    let run = format!(
-        "run --system {ROOT}/examples/payments --seed 1 --faults partition,packets --nemesis cut-roles --failover 500ms --time 12s"
-    );
-    let summary = example.json(&run, 10);
-    assert!(summary["outcome"]["headline"].as_str().unwrap().contains("was charged"), "{summary}");
-    let summary = example.json(&format!("{run} --set idempotent=true"), 0);
-    assert_eq!(summary["coverage"]["commands"]["succeeded"]["finally_charged_once.py"], 1);
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_retry_that_charges_twice_is_caught_by_the_example_and_passes_once_fixed() {
+        let needs = [
+            Need::PacketFaults,
+            Need::Program("curl"),
+            Need::Command("ls /usr/lib/postgresql/*/bin/initdb && /usr/bin/python3 -c 'import psycopg2'"),
+        ];
+        let Some(example) = project(&needs, "", &[]) else { return };
+        let run = format!(
+            "run --system {ROOT}/examples/payments --seed 1 --faults partition,packets --nemesis cut-roles --failover 500ms --time 12s"
+        );
+        let summary = example.json(&run, 10);
+        assert!(summary["outcome"]["headline"].as_str().unwrap().contains("was charged"), "{summary}");
+        let summary = example.json(&format!("{run} --set idempotent=true"), 0);
+        assert_eq!(summary["coverage"]["commands"]["succeeded"]["finally_charged_once.py"], 1);
+    }
 }

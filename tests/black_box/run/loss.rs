@@ -77,13 +77,6 @@ fn overwritten_keys_do_not_hide_a_loss() {
 
 #[test]
 #[ignore = "long"]
-fn slow_objects_that_grow_show_a_loss() {
-    loses_under(&["append", "set", "log", "counter", "listing"], &OBJECT_PROMISES, Restart::Early);
-    loses_under(&["queue"], &[], Restart::Early);
-}
-
-#[test]
-#[ignore = "long"]
 fn a_sequence_that_the_last_restart_sets_back_is_found() {
     loses_under(&["ids", "lock", "watch"], &[], Restart::Last);
 }
@@ -116,5 +109,16 @@ fn a_server_that_forgets_nothing_passes() {
     ] {
         let Some(example) = server(workload) else { return };
         run(&example, format!("--workload {workload} --set seconds=0 {flags}").trim_end(), Restart::Last, 0);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn objects_that_grow_show_a_loss() {
+        loses_under(&["append", "set", "log", "counter", "listing"], &OBJECT_PROMISES, Restart::Early);
+        loses_under(&["queue"], &[], Restart::Early);
     }
 }

@@ -239,27 +239,6 @@ fn a_replaced_leader_returns_with_or_without_a_step_for_that() {
 
 #[test]
 #[ignore = "long"]
-fn slow_shrinking_undoes_the_conditions_that_a_failure_does_not_need() {
-    let Some(example) = replicas() else { return };
-    // Every run fails at once, as long as each node has a log of its own.
-    example.edit("system.toml", "{{ here }}/{{ bug }}.log", "{{ log }}");
-    example.edit("system.toml", "parameters = { ", "parameters = { log = '../../shared', batch = 64, ");
-    example.edit("system.toml", "[[process]]", "vary = { log = ['own'], batch = [1] }\n[[process]]");
-    let drawn = "set vary all\nset mix even\nset nodes 5\nset rate 300\nset set log=own\nset set batch=1";
-    example.write(
-        "schedule",
-        &format!("{drawn}\nset clients 1\nset keys 1\nset time 1s\nset consistency-models linearizable\n"),
-    );
-    example.run("run --system . --schedule schedule").exits(10);
-    example.run("shrink latest --budget 1h").exits(0);
-    let shrunk = [example.read("ordeal-runs/latest/shrunk")];
-    assert_eq!(values(&shrunk, "nodes"), BTreeSet::from(["3"]), "{shrunk:?}");
-    assert_eq!(values(&shrunk, "set"), BTreeSet::from(["batch=64", "log=own"]), "{shrunk:?}");
-    assert!(values(&shrunk, "rate").is_empty(), "{shrunk:?}");
-}
-
-#[test]
-#[ignore = "long"]
 fn a_walk_changes_the_members_and_crashes_the_other_end_of_a_turn() {
     if !require(&[Need::PacketFaults]) {
         return;
@@ -287,4 +266,31 @@ fn a_timed_fault_can_name_the_first_leader() {
     };
     assert_eq!(victim("kill "), victim("pause "));
     assert!(example.read("ordeal-runs/latest/schedule").contains("pause first-leader"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn shrinking_undoes_the_conditions_that_a_failure_does_not_need() {
+        let Some(example) = replicas() else { return };
+        // Every run fails at once, as long as each node has a log of its own.
+        example.edit("system.toml", "{{ here }}/{{ bug }}.log", "{{ log }}");
+        example.edit("system.toml", "parameters = { ", "parameters = { log = '../../shared', batch = 64, ");
+        example.edit("system.toml", "[[process]]", "vary = { log = ['own'], batch = [1] }\n[[process]]");
+        let drawn = "set vary all\nset mix even\nset nodes 5\nset rate 300\nset set log=own\nset set batch=1";
+        example.write(
+            "schedule",
+            &format!(
+                "{drawn}\nset clients 1\nset keys 1\nset time 1s\nset consistency-models linearizable\n"
+            ),
+        );
+        example.run("run --system . --schedule schedule").exits(10);
+        example.run("shrink latest --budget 1h").exits(0);
+        let shrunk = [example.read("ordeal-runs/latest/shrunk")];
+        assert_eq!(values(&shrunk, "nodes"), BTreeSet::from(["3"]), "{shrunk:?}");
+        assert_eq!(values(&shrunk, "set"), BTreeSet::from(["batch=64", "log=own"]), "{shrunk:?}");
+        assert!(values(&shrunk, "rate").is_empty(), "{shrunk:?}");
+    }
 }

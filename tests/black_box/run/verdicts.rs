@@ -179,34 +179,6 @@ fn a_node_that_refuses_to_restart_hides_neither_a_crash_nor_lost_data() {
 }
 
 #[test]
-#[ignore = "long"]
-fn slow_time_auto_gives_each_episode_a_turn_and_a_short_run_suggests_it() {
-    if !can_run() {
-        return;
-    }
-    let example = system(REGISTER, "", "");
-    let run = "run --system . --faults partition,pause --failover 100ms --seed 1";
-    assert!(example.run(&format!("{run} --time 1s")).exits(0).stdout.contains("--time auto"));
-    example.edit("system.toml", "[defaults]", "[defaults]\ntime = 'auto'");
-    let plan = example.run(&format!("{run} --dry-run")).exits(0).stdout;
-    assert_eq!(plan, example.run(&format!("{run} --time auto --dry-run")).stdout);
-    assert!(plan.contains("set time auto\n") && !plan.contains("leader"), "{plan}");
-    example.write("plan", &plan);
-    let summary = example.json("run --schedule plan", 0);
-    let planned = plan.lines().filter_map(|line| line.strip_prefix("episode ")?.split(' ').next());
-    let coverage = &summary["coverage"];
-    let ran = coverage["episodes"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());
-    assert_eq!(Vec::from_iter(ran), Vec::from_iter(planned));
-    assert!(summary["settings"]["time_ms"].as_u64() <= summary["clients_ms"].as_u64(), "{summary}");
-    assert!(coverage["failovers"] == 0 && coverage["write_outage_ms"].is_u64(), "{coverage}");
-    assert!(!example.read("ordeal-runs/latest/schedule").contains("set time auto"));
-    for flags in ["--time 5s", "--strategy uniform"] {
-        assert!(!example.run(&format!("{run} {flags} --dry-run")).exits(0).stdout.contains("set time auto"));
-    }
-    example.run(&format!("{run} --strategy uniform --time auto")).exits(2).reports_error("--time auto");
-}
-
-#[test]
 fn a_plan_has_no_fault_that_the_file_forbids() {
     if !can_run() || !require(&[Need::PacketFaults]) {
         return;
@@ -215,5 +187,39 @@ fn a_plan_has_no_fault_that_the_file_forbids() {
         let example = system(&format!("{REGISTER}\ntolerates_corrupt_packets = {is_tolerated}"), "", "");
         let plan = example.run("run --system . --strategy uniform --faults packets --time 2m --dry-run");
         assert_eq!(plan.exits(0).stdout.contains("corrupt="), is_tolerated);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn time_auto_gives_each_episode_a_turn_and_a_short_run_suggests_it() {
+        if !can_run() {
+            return;
+        }
+        let example = system(REGISTER, "", "");
+        let run = "run --system . --faults partition,pause --failover 100ms --seed 1";
+        assert!(example.run(&format!("{run} --time 1s")).exits(0).stdout.contains("--time auto"));
+        example.edit("system.toml", "[defaults]", "[defaults]\ntime = 'auto'");
+        let plan = example.run(&format!("{run} --dry-run")).exits(0).stdout;
+        assert_eq!(plan, example.run(&format!("{run} --time auto --dry-run")).stdout);
+        assert!(plan.contains("set time auto\n") && !plan.contains("leader"), "{plan}");
+        example.write("plan", &plan);
+        let summary = example.json("run --schedule plan", 0);
+        let planned = plan.lines().filter_map(|line| line.strip_prefix("episode ")?.split(' ').next());
+        let coverage = &summary["coverage"];
+        let ran = coverage["episodes"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());
+        assert_eq!(Vec::from_iter(ran), Vec::from_iter(planned));
+        assert!(summary["settings"]["time_ms"].as_u64() <= summary["clients_ms"].as_u64(), "{summary}");
+        assert!(coverage["failovers"] == 0 && coverage["write_outage_ms"].is_u64(), "{coverage}");
+        assert!(!example.read("ordeal-runs/latest/schedule").contains("set time auto"));
+        for flags in ["--time 5s", "--strategy uniform"] {
+            assert!(
+                !example.run(&format!("{run} {flags} --dry-run")).exits(0).stdout.contains("set time auto")
+            );
+        }
+        example.run(&format!("{run} --strategy uniform --time auto")).exits(2).reports_error("--time auto");
     }
 }

@@ -105,24 +105,6 @@ fn a_consistency_model_that_does_not_fit_the_workload_is_refused() {
 
 #[test]
 #[ignore = "long"]
-fn slow_a_python_generator_and_checker_find_an_injected_bug() {
-    let fixture = Fixture::new();
-    fixture.run("system check system.toml").exits(0);
-    let run = "run --system system.toml --faults partition --time 5s --seed 1";
-    fixture.json(run, 0);
-    let summary = fixture.json(&format!("{run} --set fallback=on"), 10);
-    assert_eq!(summary["anomalies"][0]["operations"].as_array().map(Vec::len), Some(2), "{summary}");
-    assert!(fixture.latest("report.html").contains("handed out twice"));
-    fixture.run("check latest").exits(10);
-    fixture.run("replay latest --times 1").exits(10);
-    fixture.run("shrink latest --budget 12s").exits(0);
-    assert!(fixture.latest("shrunk").contains("set workload tickets"));
-    let night = "nightly --system system.toml --set fallback=on --profile network --budget 2m --run-time 5s --fail-fast";
-    assert_eq!(fixture.json(night, 10)["groups"][0]["code"], 10);
-}
-
-#[test]
-#[ignore = "long"]
 fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
     let generator = |then: &str| {
         format!(
@@ -188,4 +170,26 @@ fn the_commands_reach_the_workload_of_a_rust_test() {
     );
     assert_eq!(json(&execute(&mut in_store("replay latest --times 1 --json")).exits(10).stdout)["same"], 1);
     run_with_test("run", "tickets::missing").exits(13).reports_error("tickets::missing");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_python_generator_and_checker_find_an_injected_bug() {
+        let fixture = Fixture::new();
+        fixture.run("system check system.toml").exits(0);
+        let run = "run --system system.toml --faults partition --time 5s --seed 1";
+        fixture.json(run, 0);
+        let summary = fixture.json(&format!("{run} --set fallback=on"), 10);
+        assert_eq!(summary["anomalies"][0]["operations"].as_array().map(Vec::len), Some(2), "{summary}");
+        assert!(fixture.latest("report.html").contains("handed out twice"));
+        fixture.run("check latest").exits(10);
+        fixture.run("replay latest --times 1").exits(10);
+        fixture.run("shrink latest --budget 12s").exits(0);
+        assert!(fixture.latest("shrunk").contains("set workload tickets"));
+        let night = "nightly --system system.toml --set fallback=on --profile network --budget 2m --run-time 5s --fail-fast";
+        assert_eq!(fixture.json(night, 10)["groups"][0]["code"], 10);
+    }
 }

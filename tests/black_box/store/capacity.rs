@@ -230,48 +230,6 @@ fn a_node_follows_the_limit_of_its_control_group() {
 }
 
 #[test]
-#[ignore = "long"]
-fn slow_a_rebalance_under_load_stays_within_a_limited_address_space() {
-    let (dir, ports) = (tempfile::tempdir().unwrap(), ports::<3>());
-    let endpoints = ports.map(|port| format!("127.0.0.1:{port}"));
-    let mut nodes = [1, 2, 3].map(|id| {
-        let mut node = Command::new("prlimit");
-        node.args([
-            "--as=300000000",
-            ORDEAL,
-            "node",
-            "start",
-            "--cluster",
-            CLUSTER,
-            "--groups=2",
-            "--shards=16",
-        ]);
-        node.args((1..=3).map(|member| format!("--member=n{member}={}", endpoints[member - 1])));
-        node.args([&format!("--id=n{id}"), "--listen", &endpoints[id - 1], "--dir"]);
-        spawn_until(node.arg(dir.path().join(id.to_string())), "ready ").0
-    });
-    let idle_bytes = nodes.each_ref().map(address_space_bytes);
-    assert!(idle_bytes.iter().all(|&bytes| bytes < 150_000_000), "the allocators reserve {idle_bytes:?}");
-    let (endpoints, stop, writes) = (endpoints.join(","), AtomicBool::new(false), AtomicUsize::new(0));
-    std::thread::scope(|scope| {
-        let _stop = SetOnDrop(&stop);
-        for _ in 0..4 {
-            scope.spawn(|| {
-                let mut client = client(&endpoints);
-                while !stop.load(Ordering::Relaxed) && writes.load(Ordering::Relaxed) < 150 {
-                    let key = format!("k{}", writes.fetch_add(1, Ordering::Relaxed) % 20);
-                    // A write may be refused.
-                    drop(client.put(key.as_bytes(), &vec![7; VALUE_BYTES]));
-                }
-            });
-        }
-        wait_until("the histories have grown", || writes.load(Ordering::Relaxed) > 60);
-        kv(&endpoints, &["groups", "leave", "g1", "--timeout=2m"]).exits(0);
-    });
-    assert!(nodes.iter_mut().all(|node| node.0.try_wait().unwrap().is_none()), "a node has aborted");
-}
-
-#[test]
 fn a_log_that_cannot_be_mapped_is_no_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = ordeal(["node", "start", "--id=n1", "--cluster", CLUSTER, "--listen=127.0.0.1:0"]);
@@ -417,4 +375,50 @@ fn a_node_starts_on_a_full_disk_without_its_reserve_and_renews_it() {
     filler.set_len(filler.metadata().unwrap().len() - whole_reserve_bytes - (4 << 20)).unwrap();
     wait_until("the reserve is renewed", || reserve_bytes(&disk) == whole_reserve_bytes);
     assert!(client(&endpoint).delete(&keys[0]).unwrap().replaced.is_some());
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_rebalance_under_load_stays_within_a_limited_address_space() {
+        let (dir, ports) = (tempfile::tempdir().unwrap(), ports::<3>());
+        let endpoints = ports.map(|port| format!("127.0.0.1:{port}"));
+        let mut nodes = [1, 2, 3].map(|id| {
+            let mut node = Command::new("prlimit");
+            node.args([
+                "--as=300000000",
+                ORDEAL,
+                "node",
+                "start",
+                "--cluster",
+                CLUSTER,
+                "--groups=2",
+                "--shards=16",
+            ]);
+            node.args((1..=3).map(|member| format!("--member=n{member}={}", endpoints[member - 1])));
+            node.args([&format!("--id=n{id}"), "--listen", &endpoints[id - 1], "--dir"]);
+            spawn_until(node.arg(dir.path().join(id.to_string())), "ready ").0
+        });
+        let idle_bytes = nodes.each_ref().map(address_space_bytes);
+        assert!(idle_bytes.iter().all(|&bytes| bytes < 150_000_000), "the allocators reserve {idle_bytes:?}");
+        let (endpoints, stop, writes) = (endpoints.join(","), AtomicBool::new(false), AtomicUsize::new(0));
+        std::thread::scope(|scope| {
+            let _stop = SetOnDrop(&stop);
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    let mut client = client(&endpoints);
+                    while !stop.load(Ordering::Relaxed) && writes.load(Ordering::Relaxed) < 150 {
+                        let key = format!("k{}", writes.fetch_add(1, Ordering::Relaxed) % 20);
+                        // A write may be refused.
+                        drop(client.put(key.as_bytes(), &vec![7; VALUE_BYTES]));
+                    }
+                });
+            }
+            wait_until("the histories have grown", || writes.load(Ordering::Relaxed) > 60);
+            kv(&endpoints, &["groups", "leave", "g1", "--timeout=2m"]).exits(0);
+        });
+        assert!(nodes.iter_mut().all(|node| node.0.try_wait().unwrap().is_none()), "a node has aborted");
+    }
 }

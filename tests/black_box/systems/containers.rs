@@ -224,35 +224,6 @@ volumes: {state: }
 
 #[test]
 #[ignore = "long"]
-fn slow_etcd_containers_pass_and_fail_without_syncs() {
-    let needs = [Need::SimulatedDisks, Need::PacketFaults, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")];
-    let Some(project) = Project::needing(&[&needs[..], &REGISTRY].concat()) else { return };
-    project.shell("cp $EXAMPLES/etcd/compose.yaml .");
-    project.shell("$EXAMPLES/make_image.py etcd.tar --file $ORDEAL_CONTROL_ETCD:/usr/local/bin/etcd");
-    let (_registry, image) = project.push("etcd.tar", "v2s2");
-    let run = |user, flags: &str| {
-        project.run(user, &format!("run --compose compose.yaml --set IMAGE={image} --json --seed 1 {flags}"))
-    };
-
-    let output =
-        run(User::Ordinary, "--strategy uniform --faults kill,pause,partition,packets,resources --time 7s");
-    let summary = json(&output.exits(0).stderr_has("with skopeo").stdout);
-    assert_verified(&summary, &["kill", "pause", "partition", "packets", "resources"]);
-    // A node that restarts after a power loss makes no syncs for a while, so the power loss comes last.
-    project.write(
-        "faults",
-        "set time 7s\n1 disk leader fails 1 for 0\n3 disk n2 slow 20 for 1\n5 on answer 101: power all for 0\n",
-    );
-    assert_verified(&json(&run(User::OneId, "--schedule faults").exits(0).stdout), &["power", "disk"]);
-    run(User::OneId, "--set NO_FSYNC=true --faults none --time 2s").exits(10);
-
-    project.run(User::OneId, "export latest -o bug").exits(0);
-    assert!(project.read("bug/README.md").contains("survives a power loss"));
-    project.shell("grep -rq 'sha256:[0-9a-f]\\{64\\}' bug");
-}
-
-#[test]
-#[ignore = "long"]
 fn an_upgrade_replaces_images_and_a_shared_volume_gets_no_disk_faults() {
     let Some(project) = Project::needing(&[Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")]) else {
         return;
@@ -294,21 +265,61 @@ x-ordeal: {client: {builtin: etcd}, workloads: [register], ports: {client: 2379}
     }
 }
 
-#[test]
-#[ignore = "long"]
-fn slow_postgres_drops_its_privileges_with_gosu() {
-    let needs =
-        [Need::SimulatedDisks, Need::Program("gosu"), Need::Command("ls /usr/lib/postgresql/*/bin/initdb")];
-    let Some(project) = Project::needing(&[&needs[..], &REGISTRY].concat()) else { return };
-    project.shell(
-        "cp $EXAMPLES/postgres/* .; version=$(ls /usr/lib/postgresql | tail -1); $EXAMPLES/make_image.py postgres.tar \
-         --package postgresql-$version --package postgresql-client-$version --package gosu --account postgres \
-         --file entrypoint.sh:/entrypoint.sh --entrypoint /entrypoint.sh --env PGDATA=/var/lib/postgresql/data \
-         --volume /var/lib/postgresql",
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn etcd_containers_pass_and_fail_without_syncs() {
+        let needs =
+            [Need::SimulatedDisks, Need::PacketFaults, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")];
+        let Some(project) = Project::needing(&[&needs[..], &REGISTRY].concat()) else { return };
+        project.shell("cp $EXAMPLES/etcd/compose.yaml .");
+        project.shell("$EXAMPLES/make_image.py etcd.tar --file $ORDEAL_CONTROL_ETCD:/usr/local/bin/etcd");
+        let (_registry, image) = project.push("etcd.tar", "v2s2");
+        let run = |user, flags: &str| {
+            project
+                .run(user, &format!("run --compose compose.yaml --set IMAGE={image} --json --seed 1 {flags}"))
+        };
+
+        let output = run(
+            User::Ordinary,
+            "--strategy uniform --faults kill,pause,partition,packets,resources --time 7s",
+        );
+        let summary = json(&output.exits(0).stderr_has("with skopeo").stdout);
+        assert_verified(&summary, &["kill", "pause", "partition", "packets", "resources"]);
+        // A node that restarts after a power loss makes no syncs for a while, so the power loss comes last.
+        project.write(
+        "faults",
+        "set time 7s\n1 disk leader fails 1 for 0\n3 disk n2 slow 20 for 1\n5 on answer 101: power all for 0\n",
     );
-    let (_registry, image) = project.push("postgres.tar", "oci");
-    let target = format!("--compose compose.yaml --set IMAGE={image}");
-    project.run(User::Ordinary, &format!("system check {target}")).exits(0);
-    let line = format!("run {target} --nemesis power-after-ack,crash-leader --time auto --seed 1 --json");
-    assert_verified(&json(&project.run(User::OneId, &line).exits(0).stdout), &["power"]);
+        assert_verified(&json(&run(User::OneId, "--schedule faults").exits(0).stdout), &["power", "disk"]);
+        run(User::OneId, "--set NO_FSYNC=true --faults none --time 2s").exits(10);
+
+        project.run(User::OneId, "export latest -o bug").exits(0);
+        assert!(project.read("bug/README.md").contains("survives a power loss"));
+        project.shell("grep -rq 'sha256:[0-9a-f]\\{64\\}' bug");
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn postgres_drops_its_privileges_with_gosu() {
+        let needs = [
+            Need::SimulatedDisks,
+            Need::Program("gosu"),
+            Need::Command("ls /usr/lib/postgresql/*/bin/initdb"),
+        ];
+        let Some(project) = Project::needing(&[&needs[..], &REGISTRY].concat()) else { return };
+        project.shell(
+        "cp $EXAMPLES/postgres/* .; version=$(ls /usr/lib/postgresql | tail -1); $EXAMPLES/make_image.py postgres.tar \
+             --package postgresql-$version --package postgresql-client-$version --package gosu --account postgres \
+             --file entrypoint.sh:/entrypoint.sh --entrypoint /entrypoint.sh --env PGDATA=/var/lib/postgresql/data \
+             --volume /var/lib/postgresql",
+    );
+        let (_registry, image) = project.push("postgres.tar", "oci");
+        let target = format!("--compose compose.yaml --set IMAGE={image}");
+        project.run(User::Ordinary, &format!("system check {target}")).exits(0);
+        let line = format!("run {target} --nemesis power-after-ack,crash-leader --time auto --seed 1 --json");
+        assert_verified(&json(&project.run(User::OneId, &line).exits(0).stdout), &["power"]);
+    }
 }
