@@ -8,6 +8,7 @@ mod needs;
 mod ports;
 mod python;
 mod slots;
+mod times;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};

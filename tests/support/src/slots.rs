@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 use std::fs::File;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const SLOTS_PER_CORE: usize = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -24,6 +24,7 @@ pub fn cluster_slots(count: usize) {
     }
     // Two tests that each kept some slots could wait for each other.
     HELD.take();
+    let start = Instant::now();
     // One test collects slots at a time, so one that needs many is not overtaken.
     let queue = open("queue");
     queue.lock().expect("the queue for slots");
@@ -32,6 +33,7 @@ pub fn cluster_slots(count: usize) {
         let free = (0..slots).map(|slot| open(&slot.to_string())).filter(|file| file.try_lock().is_ok());
         held.extend(free.take(count - held.len()));
         if held.len() == count {
+            crate::times::record_wait(start);
             return HELD.set(held);
         }
         std::thread::park_timeout(POLL_INTERVAL);
