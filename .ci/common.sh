@@ -52,7 +52,7 @@ install_debian_packages() {
 
 # Installs the tools and servers that the tests need, and the Debian packages in its arguments.
 install_servers() {
-  install_debian_packages iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl \
+  install_debian_packages iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium-headless-shell curl \
     prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse \
     skopeo docker-registry gosu python3-psycopg2 musl-tools default-jdk-headless procps "$@"
   # Debian's etcd has a real bug that a run can find (findings/README.md), so it cannot serve as a control.

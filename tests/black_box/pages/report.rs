@@ -8,15 +8,16 @@ use std::str::FromStr;
 use crate::check::histories::{HEADER, history};
 use crate::{execute, json, ordeal};
 
-/// Finds Chromium through `CHROMIUM` or `PATH`.
+/// Finds Chromium through `CHROMIUM` or `PATH`. Prefers its headless shell, because the whole browser draws its own
+/// window even when it is headless, and that more than doubles the processor time of a test.
 fn chromium() -> Option<PathBuf> {
     let named = std::env::var_os("CHROMIUM").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let names = ["chromium", "chromium-browser", "google-chrome"];
-    let found = std::env::split_paths(&path).flat_map(|dir| names.map(|name| dir.join(name)));
+    let names = ["chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"];
+    let found = names.iter().flat_map(|name| std::env::split_paths(&path).map(move |dir| dir.join(name)));
     let found = named.into_iter().chain(found).find(|program| program.is_file());
     if found.is_none() {
-        test_support::skip("no chromium here (set CHROMIUM, or apt-get install chromium)");
+        test_support::skip("no chromium here (set CHROMIUM, or apt-get install chromium-headless-shell)");
     }
     found
 }
