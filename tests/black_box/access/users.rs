@@ -10,6 +10,7 @@ use test_support::{Need, require};
 
 use super::kill_all;
 use crate::store::members::ports;
+use crate::support::example::Example;
 use crate::{ChildGuard, CommandOutput, ORDEAL, execute, processes_of, wait_until};
 
 const ROOT: u32 = 0;
@@ -21,7 +22,9 @@ const NOBODY: u32 = 65_534;
 const NODE: &str = "./ordeal node start --id n1 --cluster 00c0ffee00c0ffee --sync never";
 
 /// A directory in which every user may write, with a copy of the binary.
-struct Machine(tempfile::TempDir);
+struct Machine {
+    dir: Example,
+}
 
 impl Machine {
     fn new() -> Option<Machine> {
@@ -30,22 +33,22 @@ impl Machine {
             return None;
         }
         test_support::cluster_slots(1);
-        let dir = tempfile::tempdir().unwrap();
-        fs::set_permissions(&dir, Permissions::from_mode(0o777)).unwrap();
-        execute(Command::new("install").args(["-m", "755", ORDEAL]).arg(dir.path().join("ordeal"))).exits(0);
-        Some(Machine(dir))
+        let dir = Example::empty();
+        fs::set_permissions(dir.root(), Permissions::from_mode(0o777)).unwrap();
+        execute(Command::new("install").args(["-m", "755", ORDEAL]).arg(dir.path("ordeal"))).exits(0);
+        Some(Machine { dir })
     }
 
     /// A shell command of that user. It has the most careless umask, and its processes have the directory in their name.
     fn command(&self, user: u32, line: &str) -> Command {
-        let line = line.replace("./ordeal", &format!("{}/ordeal", self.0.path().display()));
+        let line = line.replace("./ordeal", &format!("{}/ordeal", self.dir.root().display()));
         let mut command = Command::new("setpriv");
         command.args([format!("--reuid={user}"), format!("--regid={user}")]).arg("--clear-groups");
-        command.args(["sh", "-c", &format!("umask 0; exec {line}")]).current_dir(&self.0);
+        command.args(["sh", "-c", &format!("umask 0; exec {line}")]).current_dir(self.dir.root());
         command
             .env_clear()
             .env("PATH", "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin")
-            .env("HOME", self.0.path());
+            .env("HOME", self.dir.root());
         command
     }
 
@@ -75,7 +78,7 @@ impl Machine {
 
     /// The addresses at which the processes of this directory listen.
     fn listeners(&self) -> Vec<String> {
-        let pids = Vec::from_iter(processes_of(self.0.path()).iter().map(|(pid, _)| format!("pid={pid},")));
+        let pids = Vec::from_iter(processes_of(self.dir.root()).iter().map(|(pid, _)| format!("pid={pid},")));
         let table = self.run(ROOT, "ss -Hltnp").exits(0).stdout;
         let ours = table.lines().filter(|row| pids.iter().any(|pid| row.contains(pid)));
         ours.map(|row| row.split_whitespace().nth(3).unwrap().to_owned()).collect()
@@ -97,7 +100,7 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        kill_all(self.0.path());
+        kill_all(self.dir.root());
     }
 }
 
@@ -149,7 +152,7 @@ fn the_ports_of_another_system_are_private_unless_they_are_shared() {
     let needs = [Need::KernelNetwork, Need::Program("redis-server"), Need::Program("redis-cli")];
     let Some(machine) = Machine::new().filter(|_| require(&needs)) else { return };
     let preset = include_str!("../../../harness/system/src/external/presets/redis.toml");
-    fs::write(machine.0.path().join("system.toml"), format!("publish = [\"6379\"]\n{preset}")).unwrap();
+    fs::write(machine.dir.path("system.toml"), format!("publish = [\"6379\"]\n{preset}")).unwrap();
     for (flags, is_shared) in [("--system system.toml --nodes 1", false), ("--share", true)] {
         machine.up(flags);
         let listeners = machine.listeners();
@@ -243,13 +246,13 @@ fn results_are_served_only_to_their_owner_unless_they_are_shared() {
 #[test]
 fn the_store_of_a_job_is_private() {
     let Some(machine) = Machine::new() else { return };
-    fs::write(machine.0.path().join("input"), "word\n").unwrap();
+    fs::write(machine.dir.path("input"), "word\n").unwrap();
     let job = "./ordeal mr run --input input --output out --mapper 'until test -e go; do sleep 0.02; done; cat' --reducer cat";
     let mut job =
         ChildGuard(machine.command(OWNER, job).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     wait_until("its store listens", || !machine.listeners().is_empty());
     let endpoint = &machine.listeners()[0];
     assert_eq!([machine.answers(OWNER, endpoint), machine.answers(OTHER, endpoint)], [true, false]);
-    fs::write(machine.0.path().join("go"), "").unwrap();
+    fs::write(machine.dir.path("go"), "").unwrap();
     assert!(job.0.wait().unwrap().success());
 }

@@ -1,10 +1,10 @@
 //! History commands: checking several files, selecting keys and models, and showing tables.
 
 use std::io::Write;
-use std::path::Path;
 use std::process::Stdio;
 
-use crate::{ChildGuard, CommandOutput, execute, ordeal, wait_until};
+use crate::support::example::Example;
+use crate::{ChildGuard, execute, ordeal, wait_until};
 
 pub(crate) const HEADER: &str = "{\"ordeal-history\":1,\"model\":\"key-value\"}\n";
 
@@ -26,36 +26,20 @@ pub(crate) fn history(answer: &str) -> String {
     text
 }
 
-struct Files(tempfile::TempDir);
-
-impl Files {
-    fn new() -> Files {
-        let files = Files(tempfile::tempdir().expect("a directory"));
-        files.put("good.jsonl", &history("{\"value\":\"c\"}"));
-        files.put("bad.jsonl", &history("{\"value\":\"b\"}"));
-        files.put("damaged.jsonl", &history("{\"value\"b\"}"));
-        files.put("empty.jsonl", HEADER);
-        files
-    }
-
-    fn path(&self) -> &Path {
-        self.0.path()
-    }
-
-    fn put(&self, name: &str, text: &str) {
-        std::fs::write(self.path().join(name), text).expect("write a file");
-    }
-
-    fn ordeal(&self, line: &str) -> CommandOutput {
-        execute(ordeal(line.split_whitespace()).current_dir(self.path()))
-    }
+fn history_files() -> Example {
+    let files = Example::empty();
+    files.write("good.jsonl", &history("{\"value\":\"c\"}"));
+    files.write("bad.jsonl", &history("{\"value\":\"b\"}"));
+    files.write("damaged.jsonl", &history("{\"value\"b\"}"));
+    files.write("empty.jsonl", HEADER);
+    files
 }
 
 #[test]
 fn several_files_have_a_line_each_and_the_worst_exit_code() {
-    let files = Files::new();
+    let files = history_files();
     let check = |names: &str, code: i32, total: &str| {
-        let lines = files.ordeal(&format!("check {names}")).exits(code).stdout;
+        let lines = files.run(&format!("check {names}")).exits(code).stdout;
         assert_eq!(lines.lines().count(), names.split_whitespace().count() + 1, "{lines}");
         for (name, line) in names.split_whitespace().zip(lines.lines()) {
             assert!(line.starts_with(&format!("{name}: ")), "{line}");
@@ -71,9 +55,9 @@ fn several_files_have_a_line_each_and_the_worst_exit_code() {
     check("empty.jsonl good.jsonl", 11, "2 files: 1 valid, 1 without a known outcome");
     check("damaged.jsonl good.jsonl missing.jsonl", 3, "3 files: 1 valid, 2 missing or damaged");
     check("damaged.jsonl bad.jsonl", 10, "2 files: 1 not linearizable, 1 missing or damaged");
-    let damaged = files.ordeal("check good.jsonl damaged.jsonl").exits(3).reports_error("damaged.jsonl");
+    let damaged = files.run("check good.jsonl damaged.jsonl").exits(3).reports_error("damaged.jsonl");
     assert!(damaged.stderr.contains("line "), "{}", damaged.stderr);
-    let json = files.ordeal("check --json good.jsonl bad.jsonl damaged.jsonl").exits(10).stdout;
+    let json = files.run("check --json good.jsonl bad.jsonl damaged.jsonl").exits(10).stdout;
     let lines: Vec<serde_json::Value> =
         json.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect();
     let verdicts: Vec<&str> = lines.iter().filter_map(|line| line["verdict"].as_str()).collect();
@@ -83,23 +67,23 @@ fn several_files_have_a_line_each_and_the_worst_exit_code() {
 
 #[test]
 fn selected_keys_are_checked_and_a_missing_key_gets_suggestions() {
-    let files = Files::new();
-    files.ordeal("check bad.jsonl").exits(10);
-    assert!(files.ordeal("check bad.jsonl --key k1").exits(0).stdout.contains("2 operations on 1 key "));
-    files.ordeal("check bad.jsonl --key k1 --key k2").exits(10);
-    let missing = files.ordeal("check bad.jsonl --key k3").exits(2).reports_error("k3");
+    let files = history_files();
+    files.run("check bad.jsonl").exits(10);
+    assert!(files.run("check bad.jsonl --key k1").exits(0).stdout.contains("2 operations on 1 key "));
+    files.run("check bad.jsonl --key k1 --key k2").exits(10);
+    let missing = files.run("check bad.jsonl --key k3").exits(2).reports_error("k3");
     assert!(missing.stderr.contains("hint: it has k1, k2"), "{}", missing.stderr);
-    files.ordeal("show bad.jsonl --key k3").exits(2).reports_error("k3");
+    files.run("show bad.jsonl --key k3").exits(2).reports_error("k3");
 }
 
 #[test]
 fn operations_must_match_the_model() {
-    let files = Files::new();
-    files.ordeal("check good.jsonl --model register").exits(0);
-    files.ordeal("check good.jsonl --model append").exits(3).reports_error("operation #1");
-    files.ordeal("check good.jsonl --model queue").exits(3).reports_error("good.jsonl");
-    files.ordeal("check good.jsonl --model queue -c serializable").exits(2).reports_error("queue");
-    let unknown = files.ordeal("check good.jsonl --model stack").exits(2);
+    let files = history_files();
+    files.run("check good.jsonl --model register").exits(0);
+    files.run("check good.jsonl --model append").exits(3).reports_error("operation #1");
+    files.run("check good.jsonl --model queue").exits(3).reports_error("good.jsonl");
+    files.run("check good.jsonl --model queue -c serializable").exits(2).reports_error("queue");
+    let unknown = files.run("check good.jsonl --model stack").exits(2);
     assert!(unknown.stderr.contains("cas-register"), "{}", unknown.stderr);
 }
 
@@ -113,10 +97,10 @@ fn edn(lines: &[(u32, &str, &str, &str)]) -> String {
 
 #[test]
 fn sets_counters_queues_locks_and_banks_come_from_jepsen() {
-    let files = Files::new();
+    let files = history_files();
     let check = |model: &str, lines: &[(u32, &str, &str, &str)], code: i32| {
-        files.put("thing.edn", &edn(lines));
-        files.ordeal(&format!("check thing.edn --model {model}")).exits(code)
+        files.write("thing.edn", &edn(lines));
+        files.run(&format!("check thing.edn --model {model}")).exits(code)
     };
     let op = |f: &'static str, argument: &'static str, result: &'static str| {
         [(0, "invoke", f, argument), (0, "ok", f, result)]
@@ -146,31 +130,31 @@ fn sets_counters_queues_locks_and_banks_come_from_jepsen() {
 
 #[test]
 fn operations_are_shown_as_a_table() {
-    let files = Files::new();
-    let failing = files.ordeal("show bad.jsonl --failing").exits(0).stdout;
+    let files = history_files();
+    let failing = files.run("show bad.jsonl --failing").exits(0).stdout;
     for part in
         ["Stale read", "▶", "write c", "= b", "#5 cannot come next: it read \"b\", but the key holds \"c\""]
     {
         assert!(failing.contains(part), "`{part}` is not in:\n{failing}");
     }
-    assert!(files.ordeal("show good.jsonl --failing").exits(0).stdout.starts_with("Valid: "));
-    let key = files.ordeal("show good.jsonl --key k1").exits(0).stdout;
+    assert!(files.run("show good.jsonl --failing").exits(0).stdout.starts_with("Valid: "));
+    let key = files.run("show good.jsonl --key k1").exits(0).stdout;
     assert_eq!(key.lines().count(), 3, "{key}");
-    let around = files.ordeal("show good.jsonl --around 3.2s --window 100ms").exits(0).stdout;
+    let around = files.run("show good.jsonl --around 3.2s --window 100ms").exits(0).stdout;
     assert!(around.lines().count() == 2 && around.contains("3.000 s"), "{around}");
-    let json = files.ordeal("show good.jsonl --key k2 --json").exits(0).stdout;
+    let json = files.run("show good.jsonl --key k2 --json").exits(0).stdout;
     assert_eq!(json.lines().count(), 3);
-    assert!(files.ordeal("show good.jsonl").exits(0).stdout.contains("k2 (3), k1 (2)"));
-    assert!(files.ordeal("show good.jsonl --key k2 --limit 1").exits(0).stdout.contains("… and 2 more"));
-    files.ordeal("show damaged.jsonl --failing").exits(3).reports_error("line ");
-    files.ordeal("show missing.jsonl --failing").exits(3).reports_error("missing.jsonl");
-    assert!(files.ordeal("show good.jsonl --around soon").exits(2).stderr.contains("--around"));
-    files.ordeal("show good.jsonl --failing --key k1").exits(2);
+    assert!(files.run("show good.jsonl").exits(0).stdout.contains("k2 (3), k1 (2)"));
+    assert!(files.run("show good.jsonl --key k2 --limit 1").exits(0).stdout.contains("… and 2 more"));
+    files.run("show damaged.jsonl --failing").exits(3).reports_error("line ");
+    files.run("show missing.jsonl --failing").exits(3).reports_error("missing.jsonl");
+    assert!(files.run("show good.jsonl --around soon").exits(2).stderr.contains("--around"));
+    files.run("show good.jsonl --failing --key k1").exits(2);
 }
 
 #[test]
 fn a_long_value_is_shown_around_the_element_that_is_wrong() {
-    let files = Files::new();
+    let files = history_files();
     let op = |f: &str, argument: &str, result: &str| {
         let line =
             |kind, value| format!("{{:process 0, :type :{kind}, :f :{f}, :key \"k\", :value {value}}}\n");
@@ -179,20 +163,20 @@ fn a_long_value_is_shown_around_the_element_that_is_wrong() {
     let update = |f: &str, value: String| op(f, &value, &value);
     let appends = String::from_iter((10..90).map(|number| update("append", format!("\"w{number},\""))));
     let kept = String::from_iter((10..90).filter(|number| *number != 50).map(|number| format!("w{number},")));
-    files.put("list.edn", &(appends + &op("read", "nil", &format!("{kept:?}"))));
+    files.write("list.edn", &(appends + &op("read", "nil", &format!("{kept:?}"))));
     let adds = String::from_iter((0..1500).map(|number| update("add", number.to_string())));
     let all = String::from_iter((0..1500).map(|number| format!("{number} ")));
-    files.put("set.edn", &(adds + &op("read", "nil", &format!("[{}]", all.replace("1400", "1400 7777")))));
+    files.write("set.edn", &(adds + &op("read", "nil", &format!("[{}]", all.replace("1400", "1400 7777")))));
 
-    let list = files.ordeal("show list.edn --failing").exits(0).stdout;
+    let list = files.run("show list.edn --failing").exits(0).stdout;
     assert!(list.starts_with("Lost update of k: "), "{list}");
     for part in ["…w49,w51,…", "it read a value without \"w50,\", but the key contains \"w50,\""] {
         assert!(list.contains(part), "`{part}` is not in:\n{list}");
     }
-    files.ordeal("report list.edn").exits(0);
-    let page = std::fs::read_to_string(files.path().join("report.html")).expect("beside the file");
+    files.run("report list.edn").exits(0);
+    let page = files.read("report.html");
     assert!(page.contains("…w49,w51,…"));
-    let set = files.ordeal("show set.edn --model set-full --failing").exits(0).stdout;
+    let set = files.run("show set.edn --model set-full --failing").exits(0).stdout;
     assert!(set.contains("… 7777 …"), "{set}");
 }
 
@@ -214,8 +198,8 @@ fn a_history_is_checked_from_a_pipe() {
 /// The hidden temporary file, which can be very large, must be removed.
 #[test]
 fn an_interrupted_conversion_leaves_no_partial_file() {
-    let files = Files::new();
-    let dir = files.0.path();
+    let files = history_files();
+    let dir = files.root();
     let pipe = dir.join("nobody-reads");
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
     let mut command = ordeal(["convert", "--to", "ordeal"]);
@@ -234,8 +218,8 @@ fn an_interrupted_conversion_leaves_no_partial_file() {
 
 #[test]
 fn an_output_that_cannot_be_written_is_named() {
-    let files = Files::new();
+    let files = history_files();
     let mut command = ordeal(["convert", "good.jsonl", "nowhere/out.edn"]);
-    let report = execute(command.current_dir(files.0.path())).exits(13).stderr;
+    let report = execute(command.current_dir(files.root())).exits(13).stderr;
     assert!(report.starts_with("error: nowhere/out.edn: cannot be written"), "{report}");
 }

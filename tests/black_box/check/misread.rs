@@ -1,23 +1,9 @@
 //! Files and results that are easy to misread: line ends, renamed settings, a cut-off history and empty lists.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
-
 use serde_json::json;
 use test_support::{Need, require};
 
 use crate::support::example::Example;
-
-fn directory() -> Example {
-    Example(tempfile::tempdir().unwrap())
-}
-
-fn write_program(example: &Example, name: &str, text: &str) {
-    let path = example.0.path().join(name);
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(&path, text).unwrap();
-    fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
-}
 
 /// The script makes a directory, and the only fault waits for a line that never comes.
 #[test]
@@ -25,15 +11,15 @@ fn a_script_saved_on_windows_runs_unchanged_and_an_unfired_trigger_spares_no_ser
     if !require(&[Need::KernelNetwork]) {
         return;
     }
-    let example = directory();
+    let example = Example::empty();
     let system = "name = 'plain'\ncommands = { dir = 'test' }\nready = { log = 'up' }\n[[process]]\n\
                   command = ['sh', '-c', \"\"\"\nmkdir {{ here }}/state\necho up\nexec sleep 600\"\"\"]\n";
     example.write("system.toml", &system.replace('\n', "\r\n"));
-    write_program(&example, "test/parallel_driver_idle", "#!/bin/sh\nsleep 0.1\n");
+    example.write_program("test/parallel_driver_idle", "#!/bin/sh\nsleep 0.1\n");
     example.write("schedule", "set nodes 1\nset time 1s\n0.1 on log \"never printed\": kill n1 for 0.5\n");
 
     let summary = example.json("run --system system.toml --schedule schedule", 0);
-    assert!(example.0.path().join("state").is_dir());
+    assert!(example.path("state").is_dir());
     let for_replays = example.read("ordeal-runs/latest/system.toml");
     assert!(!for_replays.contains('\r') && !for_replays.contains("\\r"), "{for_replays}");
     let weak = summary["weak"].as_array().unwrap();
@@ -49,9 +35,9 @@ fn every_release_of_etcd_gets_the_settings_of_its_preset() {
     if !require(&[Need::KernelNetwork]) {
         return;
     }
-    let example = directory();
-    let root = example.0.path().display();
-    write_program(&example, "etcd", &format!("#!/bin/sh\n[ \"$1\" = --version ] || cp etcd.yaml '{root}'\n"));
+    let example = Example::empty();
+    let root = example.root().display();
+    example.write_program("etcd", &format!("#!/bin/sh\n[ \"$1\" = --version ] || cp etcd.yaml '{root}'\n"));
     example
         .run(&format!(
             "system check etcd --set bin={root}/etcd --set catch_up_entries=7 --set compaction_batch=9"
@@ -75,7 +61,7 @@ fn every_release_of_etcd_gets_the_settings_of_its_preset() {
 
 #[test]
 fn the_page_of_a_cut_off_history_says_so() {
-    let example = directory();
+    let example = Example::empty();
     example
         .run("run --nodes 1 --clients 2 --time 1s --faults none --net proxy --node-arg=--sync=never")
         .exits(0);
@@ -93,7 +79,7 @@ fn the_page_of_a_cut_off_history_says_so() {
 
 #[test]
 fn check_lists_the_anomalies_of_every_model() {
-    let example = directory();
+    let example = Example::empty();
     for (model, key, write, read) in [
         ("set-full", "s", json!(["add", 4, 4]), json!(["read", null, []])),
         ("counter-bounds", "s", json!(["add", 4, 4]), json!(["read", null, 0])),

@@ -19,7 +19,7 @@ impl Manual {
         if !require(&[Need::Program("python3")]) {
             return None;
         }
-        let example = Example(tempfile::tempdir().unwrap());
+        let example = Example::empty();
         for (language, comment) in [("python", "# "), ("clojure", "; ")] {
             for block in blocks(language) {
                 example.write(block.lines().next().unwrap().strip_prefix(comment).unwrap(), block);

@@ -1,19 +1,8 @@
 //! The directories that other tools write: the watches of an etcd report, and the logs of a Jepsen test.
 
-use std::fs;
-
 use serde_json::{Value, json};
 
 use crate::support::example::Example;
-
-fn directory() -> Example {
-    Example(tempfile::tempdir().unwrap())
-}
-
-fn write(example: &Example, path: &str, text: &str) {
-    fs::create_dir_all(example.0.path().join(path).parent().unwrap()).unwrap();
-    example.write(path, text);
-}
 
 fn lines(values: &[Value]) -> String {
     values.iter().map(|value| format!("{value}\n")).collect()
@@ -37,14 +26,14 @@ fn event(revision: i64, key: &str, value: &str, is_create: bool) -> Value {
 
 #[test]
 fn each_broken_guarantee_of_an_etcd_watch_is_named() {
-    let example = directory();
+    let example = Example::empty();
     let requests = [
         puts(10, &[("p/a", "1"), ("p/b", "2")], Some(2)),
         puts(20, &[("q", "3")], Some(3)),
         puts(30, &[("p/a", "4")], Some(4)),
         puts(40, &[("p/b", "5")], None),
     ];
-    write(&example, "report/client-1/operations.json", &lines(&requests));
+    example.write("report/client-1/operations.json", &lines(&requests));
     let mut replacing = event(4, "p/a", "4", false);
     replacing["PrevValue"] = json!({"Value": {"Value": "1"}, "ModRevision": 2});
     let correct = json!({
@@ -56,7 +45,7 @@ fn each_broken_guarantee_of_an_etcd_watch_is_named() {
             {"Events": [event(5, "p/b", "5", false)], "Time": 130},
         ],
     });
-    write(&example, "report/client-2/watch.json", &correct.to_string());
+    example.write("report/client-2/watch.json", &correct.to_string());
     assert!(example.run("check report").exits(0).stdout.contains("4 events"));
     example.run("check report --model watch").exits(0);
 
@@ -93,7 +82,7 @@ fn each_broken_guarantee_of_an_etcd_watch_is_named() {
 
 /// Writes a Jepsen test whose history begins at 10:00:10. The clock of n2 is two hours behind.
 fn jepsen_test(example: &Example, name: &str, is_valid: bool) {
-    let file = |path: &str, text: &str| write(example, &format!("store/demo/{name}/{path}"), text);
+    let file = |path: &str, text: &str| example.write(&format!("store/demo/{name}/{path}"), text);
     let outcome = if is_valid { ":ok" } else { ":fail, :error :no-leader" };
     let history = format!(
         "{{:process 0, :type :invoke, :f :push, :value 1, :time 1000000000}}\n\
@@ -118,7 +107,7 @@ fn jepsen_test(example: &Example, name: &str, is_valid: bool) {
 
 #[test]
 fn the_logs_of_a_jepsen_test_are_on_the_clock_of_its_history() {
-    let example = directory();
+    let example = Example::empty();
     jepsen_test(&example, "a", false);
     let timeline = |flags: &str| {
         let output = example.run(&format!("logs store/demo/a --json {flags}")).exits(0).stdout;
@@ -134,7 +123,7 @@ fn the_logs_of_a_jepsen_test_are_on_the_clock_of_its_history() {
 
 #[test]
 fn two_jepsen_tests_are_compared() {
-    let example = directory();
+    let example = Example::empty();
     jepsen_test(&example, "a", true);
     jepsen_test(&example, "b", false);
     let comparison = example.json("compare store/demo/a store/demo/b", 0);

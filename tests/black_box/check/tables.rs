@@ -11,7 +11,7 @@ const READER: &str = "1,put,x,a,1735689600.1,1735689600.2\n1,get,x,a,1735689600.
 const WRITER: &str = "2,put,x,b,1735689600.3,1735689600.4\n";
 
 fn logs() -> Example {
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     example.write("a.csv", &format!("{HEADER}{READER}"));
     example.write("b.csv", &format!("{HEADER}{WRITER}"));
     example

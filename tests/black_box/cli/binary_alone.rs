@@ -20,18 +20,18 @@ impl Bare {
         if !require(&[Need::KernelNetwork, Need::Program("python3")]) {
             return None;
         }
-        let example = Example(tempfile::tempdir().unwrap());
+        let example = Example::empty();
         for name in ["bin", "tmp", "library"] {
-            fs::create_dir(example.0.path().join(name)).unwrap();
+            fs::create_dir(example.path(name)).unwrap();
         }
-        execute(Command::new("cp").arg(ORDEAL).arg(example.0.path().join("bin"))).exits(0);
+        execute(Command::new("cp").arg(ORDEAL).arg(example.path("bin"))).exits(0);
         let bare = Bare(example);
         bare.shell("ordeal system init api --from http").exits(0);
         Some(bare)
     }
 
     fn shell(&self, line: &str) -> CommandOutput {
-        let dir = self.0.0.path();
+        let dir = self.0.root();
         let mut command = Command::new("sh");
         command.args(["-c", line]).current_dir(dir).env_clear();
         command.env("PATH", format!("{}/bin:{}", dir.display(), path_without_python_shim().display()));

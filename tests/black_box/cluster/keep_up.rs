@@ -21,7 +21,7 @@ struct Fixture {
 
 impl Fixture {
     fn new(example: Example) -> Fixture {
-        let cluster = example.0.path().join("kept");
+        let cluster = example.path("kept");
         let keep_up = format!("--keep-up={}", cluster.display());
         let dir = format!("--dir={}", cluster.display());
         Fixture { example, cluster, keep_up, dir }
@@ -61,7 +61,7 @@ fn the_processes_that_failed_stay_up_until_down() {
         .stdout_has("sleep");
     example.run(&format!("cluster exec n2 {dir} -- grep -q planted copy")).exits(0);
     example.run(&format!("cluster exec n2 {dir} -- touch later")).exits(0);
-    assert!(!example.0.path().join("ordeal-runs/latest/nodes/n2/data/later").exists());
+    assert!(!example.path("ordeal-runs/latest/nodes/n2/data/later").exists());
     assert_eq!(example.run(&format!("cluster logs n2 {dir}")).exits(0).stdout.matches("ready").count(), 1);
     let status = example.run(&format!("cluster status --json {dir}")).exits(0).stdout;
     assert_eq!(Vec::from_iter(status.lines().map(|line| json(line)["state"].clone())), ["up", "up"]);

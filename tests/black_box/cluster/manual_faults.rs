@@ -42,7 +42,7 @@ impl Cluster {
 
     /// The absolute path marks the processes.
     pub(crate) fn try_start(&self, flags: &str) -> CommandOutput {
-        self.run(format!("up --detach --dir {}/ordeal-cluster {flags}", self.0.0.path().display()).trim_end())
+        self.run(format!("up --detach --dir {}/ordeal-cluster {flags}", self.0.root().display()).trim_end())
     }
 
     pub(crate) fn run(&self, line: &str) -> CommandOutput {
@@ -78,7 +78,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        kill_all(self.0.0.path());
+        kill_all(self.0.root());
     }
 }
 
@@ -162,7 +162,7 @@ fn a_power_loss_of_redis_loses_what_was_not_synced_and_its_schedule_replays() {
     wait_until("Redis has loaded its file", || redis("PING") == "+PONG");
     assert_eq!(redis("EXISTS synced later"), ":2");
 
-    kill_all(cluster.0.0.path());
+    kill_all(cluster.0.root());
     cluster.start("").stderr_has("as its last `down` left them");
     cluster.run("down").exits(0);
 }

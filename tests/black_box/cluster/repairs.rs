@@ -50,7 +50,7 @@ fn a_new_parameter_reaches_the_files_or_is_refused() {
     cluster.run("down").exits(0);
 
     let stored = cluster.0.read("ordeal-cluster/system.toml");
-    let dir = cluster.0.0.path().join("ordeal-cluster");
+    let dir = cluster.0.path("ordeal-cluster");
     let refused =
         cluster.run(&format!("up --detach --system notes.toml --set format=v2 --dir {}", dir.display()));
     refused.exits(13).reports_error("--set format");
@@ -113,7 +113,7 @@ fn exec_has_a_terminal_and_reaches_the_disk_after_a_power_loss() {
     for (state, end) in [("up", "fault power n1"), ("down", "down")] {
         std::thread::scope(|scope| {
             let guest = scope.spawn(|| cluster.run(&format!("exec n1 -- sh ../../../stay.sh {state}")));
-            wait_until("the command runs", || cluster.0.0.path().join(state).exists());
+            wait_until("the command runs", || cluster.0.path(state).exists());
             cluster.run(end).exits(0);
             assert_ne!(guest.join().unwrap().code, Some(0));
         });

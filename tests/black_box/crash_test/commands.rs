@@ -294,14 +294,14 @@ fn a_finding_fails_again_with_its_links_and_pipes_until_the_check_is_changed() {
 fn an_export_has_the_scripts_and_fails_elsewhere() {
     let Some(example) = example() else { return };
     example.write("check.sh", CHECK);
-    let check = format!("sh '{}/check.sh'", example.0.path().display());
+    let check = format!("sh '{}/check.sh'", example.root().display());
     crash_test(&example, [SETUP, &saving(&example, "put('f')"), &check], "").exits(10);
     example.run("export crash-tests/latest -o out").exits(0);
     for gone in ["check.sh", "save.py"] {
-        std::fs::remove_file(example.0.path().join(gone)).expect(gone);
-        assert!(example.0.path().join("out/files").join(gone).exists());
+        std::fs::remove_file(example.path(gone)).expect(gone);
+        assert!(example.path("out/files").join(gone).exists());
     }
-    assert!(!example.read("out/README.md").contains(&example.0.path().display().to_string()));
+    assert!(!example.read("out/README.md").contains(&example.root().display().to_string()));
     example.json("crash-test --recheck out", 10);
 }
 
@@ -309,7 +309,7 @@ fn an_export_has_the_scripts_and_fails_elsewhere() {
 fn version_1_of_a_kept_image_fails_again() {
     let Some(example) = example() else { return };
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/crash-commands-1/image.tar.xz");
-    execute(Command::new("tar").arg("-xf").arg(archive).current_dir(example.0.path())).exits(0);
+    execute(Command::new("tar").arg("-xf").arg(archive).current_dir(example.root())).exits(0);
     assert_eq!(example.json("crash-test --recheck crash-commands-1", 10)["findings"][0]["needs"], "ext4");
 }
 
@@ -329,11 +329,11 @@ fn a_call_that_the_disk_lacks_is_not_blamed_on_the_program() {
 #[test]
 fn a_check_that_hangs_fails_and_leaves_no_process() {
     let Some(example) = example() else { return };
-    let daemon = format!("setsid sh -c 'sleep 1000; : {}' >/dev/null 2>&1 &", example.0.path().display());
+    let daemon = format!("setsid sh -c 'sleep 1000; : {}' >/dev/null 2>&1 &", example.root().display());
     let commands = [SETUP, &format!("echo 1 > f; {daemon}"), &format!("{daemon} test -s f || sleep 1000")];
     let result = result(crash_test(&example, commands, "--json --recovery-timeout 3s --fail-fast"), 12);
     assert_eq!(result["findings"][0]["kind"], "check timed out");
-    assert_eq!(processes_of(example.0.path()), []);
+    assert_eq!(processes_of(example.root()), []);
 }
 
 #[test]
@@ -374,7 +374,7 @@ mod slow {
         for (fsync, code) in [("default", 10), ("all", 0)] {
             let mut command =
                 Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/git/test.sh"));
-            command.env("PATH", format!("{bin}:/usr/bin:/bin:/usr/sbin:/sbin")).current_dir(example.0.path());
+            command.env("PATH", format!("{bin}:/usr/bin:/bin:/usr/sbin:/sbin")).current_dir(example.root());
             execute(command.args([fsync, "--seed", "1", "--states", "60", "--fail-fast"])).exits(code);
         }
     }

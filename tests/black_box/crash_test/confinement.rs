@@ -46,7 +46,7 @@ impl Real {
 fn run_as(user: &str, example: &Example, real: &Real, args: &[&str]) -> CommandOutput {
     let mut command = Command::new("env");
     command.args(user.split_whitespace()).arg(ORDEAL).args(args);
-    execute(command.current_dir(&example.0).env_remove("ORDEAL_STORE").env("REAL", real.path("")))
+    execute(command.current_dir(example.root()).env_remove("ORDEAL_STORE").env("REAL", real.path("")))
 }
 
 #[track_caller]
@@ -119,7 +119,7 @@ fn a_file_that_the_caller_has_open_is_not_inherited() {
     let before = real.state();
     let script = "exec \"$0\" crash-test --setup '! (echo 1 >&7)' --run 'echo 1 > f' --check true 7>> \"$1\"";
     execute(
-        Command::new("sh").args(["-c", script, ORDEAL]).arg(real.path("written")).current_dir(&example.0),
+        Command::new("sh").args(["-c", script, ORDEAL]).arg(real.path("written")).current_dir(example.root()),
     )
     .exits(0);
     assert_eq!(real.state(), before);
@@ -206,7 +206,7 @@ fn masking_a_secret_that_a_server_prints_is_no_outside_write() {
     let Some(example) = server_that("print(os.environ['API_TOKEN'], flush=True)") else { return };
     let state = Real::new("/tmp");
     let mut command = Command::new(ORDEAL);
-    command.args(SERVER.split(' ')).arg("--json").current_dir(&example.0).env_remove("ORDEAL_STORE");
+    command.args(SERVER.split(' ')).arg("--json").current_dir(example.root()).env_remove("ORDEAL_STORE");
     command.env("API_TOKEN", "Sv4-planted-token").env("XDG_STATE_HOME", state.path(""));
     assert_eq!(result(execute(&mut command), 0)["outside"], serde_json::json!([]));
     assert!(state.path("ordeal/secrets/key").is_file());
@@ -217,7 +217,7 @@ fn a_server_with_its_data_elsewhere_is_not_blamed_for_losing_it() {
     let Some(example) = server_that("open('pid', 'w'); os.chdir(os.path.dirname(__file__))") else { return };
     let result = example.json(SERVER, 11);
     assert!(result["weak"].as_array().unwrap().iter().any(|it| it["kind"] == "outside-data"), "{result}");
-    assert!(!example.0.path().join("data.db").exists());
+    assert!(!example.path("data.db").exists());
 }
 
 #[test]
@@ -249,8 +249,9 @@ fn a_file_system_that_can_have_no_overlay_is_read_only() {
         && mount -t overlay -o lowerdir=1,upperdir=u2,workdir=w2,userxattr two 2 \
         && { \"$0\" crash-test --run 'echo 1 > f; echo 1 > $ORDEAL_HERE/2/pipe || echo 1 > $ORDEAL_HERE/2/file' --check true; \
              echo $?; cat 2/file; }";
-    let output =
-        execute(Command::new("unshare").args(["-rm", "sh", "-c", script, ORDEAL]).current_dir(&example.0));
+    let output = execute(
+        Command::new("unshare").args(["-rm", "sh", "-c", script, ORDEAL]).current_dir(example.root()),
+    );
     assert_eq!(output.stdout, "13\nreal\n", "{}", output.stderr);
     output.stderr_has("/2/file, ");
 }
@@ -261,7 +262,7 @@ fn a_machine_that_cannot_confine_runs_nothing() {
     // The sandbox takes the only mount namespace.
     let script = "echo 1 > /proc/sys/user/max_mnt_namespaces && exec \"$0\" crash-test --run 'touch $ORDEAL_HERE/ran' --check true";
     let output =
-        execute(Command::new("unshare").args(["-r", "sh", "-c", script, ORDEAL]).current_dir(&example.0));
+        execute(Command::new("unshare").args(["-r", "sh", "-c", script, ORDEAL]).current_dir(example.root()));
     output.exits(13).stderr_has("nothing was started");
-    assert!(!example.0.path().join("ran").exists());
+    assert!(!example.path("ran").exists());
 }

@@ -111,7 +111,7 @@ fn a_test_is_listed_and_shown_even_after_its_store_has_moved() {
     for name in ["latest", LATEST, FAILURE] {
         assert_eq!(example.run(&format!("show {name}")).exits(0).stdout, printed);
     }
-    std::fs::rename(example.0.path().join("ordeal-runs"), example.0.path().join("moved")).unwrap();
+    std::fs::rename(example.path("ordeal-runs"), example.path("moved")).unwrap();
     let row = example.json("list --store moved", 0);
     assert_eq!((&row["kind"], &row["exit"]), (&"crash-test".into(), &10.into()));
     let shown = example.json(&format!("show --store moved {}", row["run"].as_str().unwrap()), 0);
@@ -125,7 +125,7 @@ fn a_test_is_listed_and_shown_even_after_its_store_has_moved() {
 fn a_stored_test_with_version_2_of_its_commands_opens_and_fails_again() {
     let Some(example) = example() else { return };
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/crash-commands-2/test.tar.xz");
-    execute(Command::new("tar").arg("-xf").arg(archive).current_dir(example.0.path())).exits(0);
+    execute(Command::new("tar").arg("-xf").arg(archive).current_dir(example.root())).exits(0);
     let syncs = |result: Value| result["findings"][0]["cause"]["syncs"].clone();
     assert_eq!(syncs(example.json("show crash-commands-2", 0)), json!(["work/data"]));
     assert_eq!(
@@ -161,6 +161,6 @@ fn the_page_marks_what_was_lost_and_keeps_names_as_text() {
         0,
     );
     assert_eq!(passed["never_synced"], json!(["data"]));
-    let dom = browser.inspect_static(&example.0.path().join(LATEST).join("report.html"));
+    let dom = browser.inspect_static(&example.path(LATEST).join("report.html"));
     assert!(dom.contains("<li><code>data</code>") && !dom.contains("class=\"lost\""), "{dom}");
 }

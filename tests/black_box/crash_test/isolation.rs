@@ -63,11 +63,11 @@ fn a_write_outside_the_disk_makes_the_result_unknown() {
 #[test]
 fn a_daemon_that_hides_does_not_outlive_its_command() {
     let Some(example) = example() else { return };
-    let script = format!("cd /; echo up; sleep 1000; : {}", example.0.path().display());
+    let script = format!("cd /; echo up; sleep 1000; : {}", example.root().display());
     let daemon = format!("(setsid env -i /bin/sh -c '{script}' 2>> log &) | head -1");
     let check = format!("! grep -qsx sleep /proc/[0-9]*/comm && {daemon}");
     result(crash_test(&example, [SETUP, &daemon, &check], "--json"), 0);
-    assert_eq!(processes_of(example.0.path()), []);
+    assert_eq!(processes_of(example.root()), []);
 }
 
 #[test]

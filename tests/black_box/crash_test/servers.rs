@@ -28,7 +28,7 @@ fn assert_passes(example: &Example, flags: &str, states: u64) {
     assert_eq!((&result["verdict"], &result["states"]["tried"]), (&"valid".into(), &states.into()));
     assert!(result["states"]["with_writes"].as_u64() > Some(0), "{result}");
     assert_eq!(result["weak"][0]["kind"], "untried-classes", "{result}");
-    assert_eq!(processes_of(example.0.path()), []);
+    assert_eq!(processes_of(example.root()), []);
 }
 
 /// Returns the finding of a test that must fail at its first state.
@@ -213,12 +213,12 @@ fn an_interrupt_leaves_a_result_and_no_process() {
     let Some(example) = example_if(SQLITE) else { return };
     let mut command = example.command(&format!("{SMALL} --system . --time 10m"));
     let mut child = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("a test"));
-    let dir = example.0.path().join("ordeal-runs/crash-tests/latest");
+    let dir = example.path("ordeal-runs/crash-tests/latest");
     wait_until("the recording has ended", || dir.join("server.log").exists());
     kill(Pid::from_raw(child.0.id().cast_signed()), Signal::SIGINT).expect("a signal");
     assert_eq!(child.0.wait().expect("an exit").code(), Some(130));
     assert!(dir.join("result.json").exists() && !dir.join("scratch").exists());
-    assert_eq!(processes_of(example.0.path()), []);
+    assert_eq!(processes_of(example.root()), []);
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn bad_input_and_a_missing_fuse_are_explained() {
         "mount --bind /dev/null /dev/fuse && exec \"$0\" crash-test",
         ORDEAL,
     ]);
-    execute(command.current_dir(example.0.path())).exits(13).reports_error("FUSE");
+    execute(command.current_dir(example.root())).exits(13).reports_error("FUSE");
     example.edit("system.toml", "max_nodes = 1", "min_nodes = 3");
     example.run("crash-test --system .").exits(2).reports_error("3 nodes");
 }

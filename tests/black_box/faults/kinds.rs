@@ -34,14 +34,14 @@ impl Bench {
         let dir = Example::with_simulated_disk("true")?;
         dir.write("system.toml", SYSTEM);
         shell(
-            dir.0.path(),
+            dir.root(),
             r"mkdir commands; cd commands; printf '#!/bin/sh\nsleep 0.1\n' >parallel_driver_idle; chmod +x *",
         );
         Some(Bench { dir, binary: env!("CARGO_BIN_EXE_ordeal").into() })
     }
 
     fn run(&self, line: &str) -> CommandOutput {
-        execute(build_of_ordeal(self.binary.as_ref(), line.split(' ')).current_dir(self.dir.0.path()))
+        execute(build_of_ordeal(self.binary.as_ref(), line.split(' ')).current_dir(self.dir.root()))
     }
 
     #[track_caller]
@@ -89,7 +89,7 @@ impl Bench {
 
 impl Drop for Bench {
     fn drop(&mut self) {
-        kill_all(self.dir.0.path());
+        kill_all(self.dir.root());
     }
 }
 
@@ -265,7 +265,7 @@ fn check_every_place(bench: &Bench, kind: &str, parameters: &str) {
     assert!(row.len() == 1 && row[kind]["faults"].as_u64() > Some(0), "{summary}");
 
     // A local cluster. Its absolute path marks its processes.
-    let dir = bench.dir.0.path().join("ordeal-cluster");
+    let dir = bench.dir.path("ordeal-cluster");
     bench
         .run(&format!("cluster up --detach --system . --nodes 1 --simulated-disk --dir {}", dir.display()))
         .exits(0);
@@ -293,8 +293,8 @@ mod slow {
         if !require(&[Need::Program("git")]) {
             return;
         }
-        let tree = Example(tempfile::tempdir().unwrap());
-        let copy = format!("git ls-files -z | tar -c --null -T- | tar -xC '{}'", tree.0.path().display());
+        let tree = Example::empty();
+        let copy = format!("git ls-files -z | tar -c --null -T- | tar -xC '{}'", tree.root().display());
         shell(Path::new(env!("CARGO_MANIFEST_DIR")), &copy);
 
         let guide = tree.read("CONTRIBUTING.md");
@@ -311,7 +311,7 @@ mod slow {
 
         let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fault-example");
         shell(
-            tree.0.path(),
+            tree.root(),
             &format!("'{}' build --locked --target-dir '{}'", env!("CARGO"), target.display()),
         );
         bench.binary = target.join("debug/ordeal");

@@ -1,9 +1,6 @@
 //! A step of Ordeal's own that fails, or that another fault gets in the way of, is never blamed on the cluster.
 //! `tests/overlaps.py` tries every pair of faults.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
-
 use test_support::{Need, require};
 
 use crate::ORDEAL;
@@ -12,7 +9,7 @@ use crate::support::example::Example;
 const SETTINGS: &str = "set nodes 3\nset time 2s\nset rate 300\nset seed 1";
 
 fn with_schedule(faults: &str) -> Example {
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     example.write("schedule", &format!("{SETTINGS}\n{faults}\n"));
     example
 }
@@ -23,8 +20,7 @@ fn write_refusing_node(example: &Example, script: &str) {
         "#!/bin/sh\nfor arg; do [ \"$last\" = --dir ] && dir=$arg; last=$arg; done\necho >>\"$dir.starts\"\n\
          if [ \"$(wc -l <\"$dir.starts\")\" = 2 ]; then {script}; exit 1; fi\nexec '{ORDEAL}' \"$@\"\n"
     );
-    example.write("node", &text);
-    fs::set_permissions(example.0.path().join("node"), Permissions::from_mode(0o755)).unwrap();
+    example.write_program("node", &text);
 }
 
 #[test]

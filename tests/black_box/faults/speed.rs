@@ -32,7 +32,7 @@ fn project(needs: &[Need<'_>], script: &str, command: &str) -> Option<Project> {
         "node.sh",
         &format!("#!/bin/sh -e\ncd \"$1\"\n{script}\necho finished\nwhile sleep 0.1; do :; done\n"),
     );
-    project.write("command", &format!("#!/bin/sh -e\ncd {}\n{command}\n", project.0.path().display()));
+    project.write("command", &format!("#!/bin/sh -e\ncd {}\n{command}\n", project.root().display()));
     project.shell(&format!(
         "mkdir test; mv command test/parallel_driver_a; chmod 755 node.sh test test/*; cp '{WAITS}'/* ."
     ));
@@ -52,7 +52,7 @@ fn set_commands(project: &Project, commands: &[(&str, String)]) {
 fn run(project: &Project, flags: &str) -> (serde_json::Value, String) {
     let line = format!("run --system system.toml --clients 1 --json {flags}");
     let summary = json(&project.run(User::Ordinary, &line).exits(0).stdout);
-    let store = ["ordinary", "own"].map(|home| project.0.path().join(home).join("runs/latest/nodes/n1/log"));
+    let store = ["ordinary", "own"].map(|home| project.path(home).join("runs/latest/nodes/n1/log"));
     (summary, store.iter().find_map(|path| fs::read_to_string(path).ok()).expect("a log"))
 }
 
@@ -116,7 +116,7 @@ fn waits_in_a_go_server() {
 fn nodes_and_commands_share_one_clock_across_restarts() {
     let note = |name: &str| format!("flock times sh -c 'echo {name} $(date +%s.%N) >>times'");
     let Some(project) = project(&[Need::Program("flock")], &note("node"), "true") else { return };
-    let dir = project.0.path().display();
+    let dir = project.root().display();
     let has_enough = "test $(grep -c node times) -ge 3 -a $(grep -c command times) -gt 41";
     let driver =
         format!("#!/bin/sh -e\ncd {dir}\nuntil {has_enough}; do {}; sleep 1; done\n", note("command"));

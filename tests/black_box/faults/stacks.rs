@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 
 use serde_json::{Value, json};
 use test_support::{Need, require};
@@ -72,10 +71,10 @@ fn stack(needs: &[Need]) -> Option<Example> {
     if !require(&[Need::KernelNetwork, Need::Program("python3")]) || !require(needs) {
         return None;
     }
-    let example = Example(tempfile::tempdir().expect("a directory"));
+    let example = Example::empty();
     example.write("system.toml", SYSTEM);
     example.write("node.py", NODE);
-    fs::create_dir(example.0.path().join("commands")).expect("a directory");
+    fs::create_dir(example.path("commands")).expect("a directory");
     set_driver(&example, "sleep 0.05");
     Some(example)
 }
@@ -85,9 +84,7 @@ fn set_driver(example: &Example, line: &str) {
 }
 
 fn set_command(example: &Example, name: &str, line: &str) {
-    let name = &format!("commands/{name}");
-    example.write(name, &format!("#!/bin/sh\n{line}\n"));
-    fs::set_permissions(example.0.path().join(name), fs::Permissions::from_mode(0o755)).expect("its mode");
+    example.write_program(&format!("commands/{name}"), &format!("#!/bin/sh\n{line}\n"));
 }
 
 /// Returns the reason for a weak run that has these words.
@@ -205,7 +202,7 @@ fn a_node_that_may_exit_is_restarted_during_the_first_and_the_last_command() {
          process = [{{ command = ['sh', '-c', '{node}'] }}]\n"
     );
     example.write("system.toml", &system);
-    let dir = example.0.path().display();
+    let dir = example.root().display();
     for name in ["first_exit.sh", "eventually_exit.sh"] {
         set_command(
             &example,

@@ -11,7 +11,7 @@ fn every_case_has_its_exit_code() {
     concurrently(table.lines().skip(1), |fixture, row| {
         let [node, code, line, reason] = Vec::from_iter(row.split('\t'))[..] else { panic!("{row}") };
         for file in [node, "nodes.txt"] {
-            std::os::unix::fs::symlink(format!("{CASES}/{file}"), fixture.path(file)).unwrap();
+            std::os::unix::fs::symlink(format!("{CASES}/{file}"), fixture.dir.path(file)).unwrap();
         }
         let output = fixture.run(line);
         assert_eq!(output.code, code.parse().ok(), "{line}\n{reason}\n{}\n{}", output.stdout, output.stderr);

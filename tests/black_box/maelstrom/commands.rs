@@ -30,9 +30,11 @@ fn a_night_finds_a_failure() {
     let Some(fixture) = Fixture::new() else { return };
     let target = "--system maelstrom --node-bin examples/echo.py --workload echo --node-arg broken";
     let mut command = fixture.command(&format!("nightly --budget 1h --jobs 1 --run-time 1s {target}"));
-    let log = std::fs::File::create(fixture.path("log")).unwrap();
+    let log = std::fs::File::create(fixture.dir.path("log")).unwrap();
     let mut night = ChildGuard(command.stdout(Stdio::null()).stderr(log).spawn().unwrap());
-    wait_until("a failure", || std::fs::read_to_string(fixture.path("log")).unwrap().contains("wrong echo"));
+    wait_until("a failure", || {
+        std::fs::read_to_string(fixture.dir.path("log")).unwrap().contains("wrong echo")
+    });
     kill(Pid::from_raw(night.0.id().cast_signed()), Signal::SIGTERM).unwrap();
     night.0.wait().unwrap();
     let report = json(&fixture.run("nightly --resume --budget 1s --json").exits(10).stdout);
@@ -43,7 +45,7 @@ fn a_night_finds_a_failure() {
 fn the_report_draws_the_messages_around_a_violation_and_links_the_logs() {
     let (Some(fixture), Some(browser)) = (Fixture::new(), Browser::new()) else { return };
     fixture.example_until("lin-kv", "--concurrency 2 --time-limit 3 broken", 100).exits(10);
-    let page = fixture.path("ordeal-runs/latest/report.html");
+    let page = fixture.dir.path("ordeal-runs/latest/report.html");
     let dom = browser.inspect(&page);
     let (_, diagram) = dom.split_once("id=\"messages\"").expect("a diagram");
     let (diagram, _) = diagram.split_once("</section>").unwrap();
@@ -71,9 +73,9 @@ fn maelstroms_spellings_are_accepted() {
 
     let with_file = format!("{dry_run} --nodes-file nodes --node c");
     fixture.run(&with_file).exits(2).reports_error("nodes");
-    std::fs::write(fixture.path("nodes"), "a\r\n\n b \n").unwrap();
+    std::fs::write(fixture.dir.path("nodes"), "a\r\n\n b \n").unwrap();
     assert_eq!(json(&fixture.run(&with_file).exits(0).stdout)["settings"]["nodes"], 3);
-    std::fs::write(fixture.path("nodes"), "a\nlin-kv\n").unwrap();
+    std::fs::write(fixture.dir.path("nodes"), "a\nlin-kv\n").unwrap();
     fixture.run(&with_file).exits(2).reports_error("line 2");
 }
 

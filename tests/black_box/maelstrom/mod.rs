@@ -7,13 +7,12 @@ mod protocol;
 mod workloads;
 
 use std::fmt::Write;
-use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 
 use serde_json::Value;
 
+use crate::support::example::Example;
 use crate::{CommandOutput, execute, json, ordeal};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/maelstrom");
@@ -30,7 +29,9 @@ const OPERATIONS_BEFORE_FAULTS: u32 = 20;
 const SHORT_TEST: &str = "maelstrom test --bin node --node-count 1 --time-limit 1 --recovery-time 0";
 
 /// A working directory in which `examples` leads to the example nodes.
-struct Fixture(tempfile::TempDir);
+struct Fixture {
+    dir: Example,
+}
 
 impl Fixture {
     /// Returns `None`, and says so, without Python.
@@ -39,24 +40,19 @@ impl Fixture {
             test_support::skip("no python3 here");
             return None;
         };
-        let fixture = Fixture(tempfile::tempdir().unwrap());
-        std::os::unix::fs::symlink(EXAMPLES, fixture.path("examples")).unwrap();
-        std::os::unix::fs::symlink(python, fixture.path("python3")).unwrap();
+        let fixture = Fixture { dir: Example::empty() };
+        std::os::unix::fs::symlink(EXAMPLES, fixture.dir.path("examples")).unwrap();
+        std::os::unix::fs::symlink(python, fixture.dir.path("python3")).unwrap();
         Some(fixture)
     }
 
-    fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
-    }
-
     fn latest(&self, name: &str) -> String {
-        std::fs::read_to_string(self.path("ordeal-runs/latest").join(name)).unwrap()
+        self.dir.read(&format!("ordeal-runs/latest/{name}"))
     }
 
     /// Writes the executable `node`.
     fn script(&self, text: &str) {
-        std::fs::write(self.path("node"), text).unwrap();
-        std::fs::set_permissions(self.path("node"), PermissionsExt::from_mode(0o755)).unwrap();
+        self.dir.write_program("node", text);
     }
 
     /// Writes the executable `node`, which has the handlers in `code` and uses the library of the examples.
@@ -67,8 +63,8 @@ impl Fixture {
 
     fn command(&self, line: &str) -> Command {
         let mut command = ordeal(line.split_whitespace());
-        command.env("PATH", format!("{}:{}", self.0.path().display(), std::env::var("PATH").unwrap()));
-        command.current_dir(self.0.path()).env("PYTHONPATH", EXAMPLES).env("PYTHONDONTWRITEBYTECODE", "1");
+        command.env("PATH", format!("{}:{}", self.dir.root().display(), std::env::var("PATH").unwrap()));
+        command.current_dir(self.dir.root()).env("PYTHONPATH", EXAMPLES).env("PYTHONDONTWRITEBYTECODE", "1");
         command
     }
 
@@ -92,7 +88,7 @@ impl Fixture {
         }
         // The clients of Maelstrom cannot be paused.
         writeln!(schedule, "0 on answer {count}: pause n0 for 0").unwrap();
-        std::fs::write(self.path("schedule"), schedule).unwrap();
+        self.dir.write("schedule", &schedule);
         self.run("run --schedule schedule")
     }
 

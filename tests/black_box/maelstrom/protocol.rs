@@ -16,7 +16,7 @@ fn echo(body: &str) -> String {
 fn a_file_that_cannot_run_is_named() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.test("").exits(13).reports_error("n0");
-    std::fs::write(fixture.path("node"), SED).unwrap();
+    std::fs::write(fixture.dir.path("node"), SED).unwrap();
     fixture.test("").exits(13).reports_error("n0").stderr_has("chmod +x");
     fixture.script("#!/bin/sh\r\n");
     fixture.test("").exits(13).reports_error("carriage return");
@@ -30,7 +30,7 @@ fn a_node_that_never_answers_init_is_named_and_stopped() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.script("#!/bin/sh\nwhile read -r line; do :; done\n");
     fixture.test("").exits(13).stderr_has("n0 did not answer `init`").stderr_has("flush stdout");
-    assert_eq!(processes_of(fixture.0.path()), []);
+    assert_eq!(processes_of(fixture.dir.root()), []);
 }
 
 #[test]

@@ -15,7 +15,7 @@ const DEFLATE: &[u8] = b"x\x9cKIM\xcbI\x2cI\xe5\x02\x00\x0e\x1f\x02\xe0";
 
 impl Sandbox {
     fn shell(&self, script: &str) -> String {
-        execute(Command::new("sh").args(["-ec", script]).current_dir(self.0.path())).exits(0).stdout
+        execute(Command::new("sh").args(["-ec", script]).current_dir(self.dir.root())).exits(0).stdout
     }
 
     fn take_text(&self) -> Vec<String> {
@@ -27,16 +27,16 @@ impl Sandbox {
 fn compressed_input_is_decompressed_or_refused() {
     let sandbox = Sandbox::new(&[b"plain\n"]);
     sandbox.shell("(echo one | gzip; printf two | gzip) > in/c.gz; : > in/d.gz");
-    fs::write(sandbox.path("in/a.bz2"), BZIP2.repeat(2)).unwrap();
-    fs::write(sandbox.path("in/b.deflate"), DEFLATE).unwrap();
+    fs::write(sandbox.dir.path("in/a.bz2"), BZIP2.repeat(2)).unwrap();
+    fs::write(sandbox.dir.path("in/b.deflate"), DEFLATE).unwrap();
     sandbox.run("cat", "NONE", "--split-size=8").exits(0);
     assert_eq!(sandbox.take_text(), ["plain\n", "bzip2\nbzip2\n", "deflate\n", "one\ntwo\n", ""]);
 
     for name in ["in/a.bz2", "in/b.deflate", "in/c.gz"] {
-        let whole = fs::read(sandbox.path(name)).unwrap();
-        fs::write(sandbox.path(name), &whole[..whole.len() - 6]).unwrap();
+        let whole = fs::read(sandbox.dir.path(name)).unwrap();
+        fs::write(sandbox.dir.path(name), &whole[..whole.len() - 6]).unwrap();
         sandbox.run("cat", "cat", "--attempts=1").exits(1).reports_error(name);
-        fs::write(sandbox.path(name), whole).unwrap();
+        fs::write(sandbox.dir.path(name), whole).unwrap();
     }
     sandbox.shell("mv in/c.gz in/c.zst");
     sandbox.run("cat", "cat", "").exits(3).reports_error("c.zst");
@@ -103,7 +103,7 @@ fn properties_reach_the_programs_or_are_refused() {
     ] {
         sandbox.run("cat", "cat", &format!("-D {property}")).exits(2);
     }
-    assert!(!sandbox.path("out").exists());
+    assert!(!sandbox.dir.path("out").exists());
     let flags =
         "-D my.limit=3 -Dmapred.job.name=count --cmdenv=MODE=fast -D stream.non.zero.exit.is.failure=false";
     sandbox.run("echo $my_limit $mapreduce_job_name $MODE; exit 1", "NONE", flags).exits(0);

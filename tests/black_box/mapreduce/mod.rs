@@ -7,33 +7,27 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use tempfile::TempDir;
 
+use crate::support::example::Example;
 use crate::{ChildGuard, CommandOutput, ORDEAL, execute, json, ordeal, processes_of, wait_until};
 
 /// A working directory with the inputs in `in` and the output in `out`.
-struct Sandbox(TempDir);
+struct Sandbox {
+    dir: Example,
+}
 
 impl Sandbox {
     fn new(inputs: &[&[u8]]) -> Sandbox {
-        let sandbox = Sandbox(tempfile::tempdir().unwrap());
-        fs::create_dir(sandbox.path("in")).unwrap();
+        let sandbox = Sandbox { dir: Example::empty() };
+        fs::create_dir(sandbox.dir.path("in")).unwrap();
         for (number, input) in inputs.iter().enumerate() {
-            fs::write(sandbox.path(&format!("in/{number}")), input).unwrap();
+            fs::write(sandbox.dir.path(&format!("in/{number}")), input).unwrap();
         }
         sandbox
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
-    }
-
-    fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
     fn mr(&self, args: &str) -> Command {
@@ -41,7 +35,7 @@ impl Sandbox {
         command
             .args(args.split_whitespace())
             .arg("--output=out")
-            .current_dir(self.0.path())
+            .current_dir(self.dir.root())
             .env("LC_ALL", "C");
         command
     }
@@ -58,7 +52,7 @@ impl Sandbox {
 
     /// The names in the output directory.
     fn listing(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.path("out")).unwrap();
+        let entries = fs::read_dir(self.dir.path("out")).unwrap();
         let mut names: Vec<_> =
             entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
@@ -69,15 +63,15 @@ impl Sandbox {
     fn take_output(&self) -> Vec<Vec<u8>> {
         let names = self.listing();
         assert_eq!(names[0], "_SUCCESS");
-        let part = |index| fs::read(self.path(&format!("out/part-{index:05}"))).unwrap();
+        let part = |index| fs::read(self.dir.path(&format!("out/part-{index:05}"))).unwrap();
         let parts = (0..names.len() - 1).map(part).collect();
-        fs::remove_dir_all(self.path("out")).unwrap();
+        fs::remove_dir_all(self.dir.path("out")).unwrap();
         parts
     }
 
     /// A command that runs until it is killed, and that `processes_of` finds.
     fn endless(&self) -> String {
-        fs::write(self.path("endless"), "").unwrap();
+        fs::write(self.dir.path("endless"), "").unwrap();
         r#"tail -f "$PWD/endless""#.to_owned()
     }
 }
@@ -112,7 +106,7 @@ fn any_bytes_pass_through_splits_spills_and_merges_as_through_sort() {
     let huge = [&b"before\n"[..], &[b'x'; 1 << 20], b"\nafter\n"].concat();
     let sandbox = Sandbox::new(&[&noise, hot.as_bytes(), &huge, b"", b"\n\n", b"crlf\r\nno final newline"]);
     let sort = "export LC_ALL=C; sort in/* | sed '/\t/!s/$/\t/' | sort -t '\t' -k 1,1 -k 2";
-    let expected = Command::new("sh").args(["-c", sort]).current_dir(sandbox.0.path()).output();
+    let expected = Command::new("sh").args(["-c", sort]).current_dir(sandbox.dir.root()).output();
     let expected = expected.unwrap().stdout;
 
     sandbox.run("cat", "cat", "--split-size=200K --memory=128K --workers=2").exits(0);
@@ -142,10 +136,10 @@ fn a_reducer_merges_more_maps_than_it_may_open_files() {
         let script = r#"ulimit -n 48; "$0" mr run --input in --output out --mapper cat --reducer cat "$@""#;
         let mut shell = Command::new("sh");
         shell.args(["-c", script, ORDEAL, "--split-size=5", "--json", flag]);
-        execute(shell.env_remove("ORDEAL_ENDPOINTS").current_dir(sandbox.0.path()))
+        execute(shell.env_remove("ORDEAL_ENDPOINTS").current_dir(sandbox.dir.root()))
     };
     run("--workers=1").exits(2).reports_error("open files");
-    let (_node, store) = start_store(&sandbox.path("store"));
+    let (_node, store) = start_store(&sandbox.dir.path("store"));
     assert_eq!(json(&run(&store).exits(0).stdout)["maps"], 60);
     assert_eq!(sandbox.take_output(), [input.as_bytes()]);
 }
@@ -154,12 +148,12 @@ fn a_reducer_merges_more_maps_than_it_may_open_files() {
 fn file_names_reach_the_mapper_as_data() {
     let sandbox = Sandbox::new(&[]);
     let name = OsStr::from_bytes(b"a b'\"$(touch injected)\xff");
-    fs::write(sandbox.path("in").join(name), "1\n22\n").unwrap();
-    fs::write(sandbox.path("in/_SUCCESS"), "skipped\n").unwrap();
+    fs::write(sandbox.dir.path("in").join(name), "1\n22\n").unwrap();
+    fs::write(sandbox.dir.path("in/_SUCCESS"), "skipped\n").unwrap();
     let mapper = r#"printf '%s\n' "${mapreduce_map_input_file##*/} $mapreduce_map_input_start""#;
     sandbox.run(mapper, "cat", "--split-size=3").exits(0);
     assert_eq!(sandbox.take_output(), [[name.as_bytes(), b" 0\t\n", name.as_bytes(), b" 5\t\n"].concat()]);
-    assert!(!sandbox.path("injected").exists());
+    assert!(!sandbox.dir.path("injected").exists());
 }
 
 #[test]
@@ -168,7 +162,7 @@ fn programs_may_ignore_their_input_and_their_background_jobs_are_killed() {
     let mapper = format!("{} >/dev/null & seq 100000; echo note >&2", sandbox.endless());
     sandbox.run(&mapper, "head -n 2", "").exits(0).stderr_has("| note");
     assert_eq!(sandbox.take_output(), [b"1\t\n10\t\n"]);
-    wait_until("no process is left", || processes_of(sandbox.0.path()).is_empty());
+    wait_until("no process is left", || processes_of(sandbox.dir.root()).is_empty());
 }
 
 #[test]
@@ -179,7 +173,7 @@ fn a_failing_program_ends_the_job_with_its_stderr_and_split() {
         sandbox.run(mapper, "cat", "--split-size=5 --attempts=3").exits(1).reports_error("in/0, bytes 5..14");
     let failed = failed.stderr_has("exit status: 7").stderr_has(r"| no \u{1b}[2Jluck");
     assert_eq!(json(&failed.stdout)["phase"], "failed");
-    assert_eq!((sandbox.read("tries").len(), sandbox.listing().len()), (3, 0));
+    assert_eq!((sandbox.dir.read("tries").len(), sandbox.listing().len()), (3, 0));
 
     let endless = sandbox.endless();
     for (mapper, reducer, flags, message) in [
@@ -211,14 +205,14 @@ fn existing_output_and_bad_arguments_are_refused() {
     }
     execute(&mut sandbox.mr("worker")).exits(2).reports_error("--endpoints");
     execute(&mut sandbox.mr("status")).exits(3).reports_error("no job");
-    assert!(!sandbox.path("out").exists());
+    assert!(!sandbox.dir.path("out").exists());
 
     // A file that appears during the job is kept too.
     sandbox.run("echo mine > out/part-00000", "cat", "").exits(2).reports_error("part-00000");
-    assert!(!sandbox.path("out/_SUCCESS").exists());
-    fs::remove_dir_all(sandbox.path("out/_temporary")).unwrap();
+    assert!(!sandbox.dir.path("out/_SUCCESS").exists());
+    fs::remove_dir_all(sandbox.dir.path("out/_temporary")).unwrap();
     sandbox.run("cat", "cat", "").exits(2).reports_error("already exists");
-    assert_eq!((sandbox.listing().len(), &*sandbox.read("out/part-00000")), (1, "mine\n"));
+    assert_eq!((sandbox.listing().len(), &*sandbox.dir.read("out/part-00000")), (1, "mine\n"));
 }
 
 #[test]
@@ -228,18 +222,21 @@ fn a_killed_run_leaves_no_process_and_resumes_without_repeating_work() {
     let mapper = format!("read line; echo $line >> ran; {block}; echo $line");
     let flags = "--workers=1 --lease=1h";
     let first = ChildGuard(sandbox.job(&mapper, "cat", flags).stderr(Stdio::null()).spawn().unwrap());
-    wait_until("the second map blocks", || !processes_of(&sandbox.path("endless")).is_empty());
+    wait_until("the second map blocks", || !processes_of(&sandbox.dir.path("endless")).is_empty());
     let status = json(&execute(&mut sandbox.mr("status --json --timeout=30s")).exits(0).stdout);
     assert_eq!((&status["maps_done"], &status["running"]), (&1.into(), &1.into()));
     sandbox.run(&mapper, "cat", flags).exits(13).reports_error("embedded store");
     drop(first);
-    wait_until("no process is left", || processes_of(sandbox.0.path()).is_empty());
+    wait_until("no process is left", || processes_of(sandbox.dir.root()).is_empty());
 
     execute(&mut sandbox.mr("status --timeout=100ms")).exits(5).reports_error("not running");
-    fs::write(sandbox.path("go"), "").unwrap();
+    fs::write(sandbox.dir.path("go"), "").unwrap();
     sandbox.run(&mapper, "sort", flags).exits(2).reports_error("unfinished job");
     sandbox.run(&mapper, "cat", flags).exits(0);
-    assert_eq!((sandbox.take_output(), &*sandbox.read("ran")), (vec![b"a\t\nb\t\n".to_vec()], "a\nb\nb\n"));
+    assert_eq!(
+        (sandbox.take_output(), &*sandbox.dir.read("ran")),
+        (vec![b"a\t\nb\t\n".to_vec()], "a\nb\nb\n")
+    );
 }
 
 /// Starts a single-node store and returns the flag that reaches it.
@@ -254,7 +251,7 @@ fn start_store(dir: &Path) -> (ChildGuard, String) {
 #[test]
 fn separate_processes_share_a_store_and_refuse_another_version() {
     let sandbox = Sandbox::new(&[b"b\na\n"]);
-    let (_node, store) = start_store(&sandbox.path("store"));
+    let (_node, store) = start_store(&sandbox.dir.path("store"));
     let mr = |args: &str| sandbox.mr(&format!("{args} {store}"));
     sandbox.run("false", "cat", &format!("--attempts=1 {store}")).exits(1);
     execute(&mut mr("status --timeout=30s")).exits(1).reports_error("mapper failed");
@@ -267,12 +264,12 @@ fn separate_processes_share_a_store_and_refuse_another_version() {
     wait_until("the job is submitted", || {
         execute(&mut mr("status --json")).stdout.contains(r#""phase":"map""#)
     });
-    let manifest = sandbox.read("out/_temporary/job.json");
+    let manifest = sandbox.dir.read("out/_temporary/job.json");
     for (from, to) in [(r#""format":3"#, r#""format":4"#), (r#""maps""#, r#""new":1,"maps""#)] {
-        fs::write(sandbox.path("out/_temporary/job.json"), manifest.replace(from, to)).unwrap();
+        fs::write(sandbox.dir.path("out/_temporary/job.json"), manifest.replace(from, to)).unwrap();
         execute(&mut mr("worker")).exits(3).reports_error("manifest");
     }
-    fs::write(sandbox.path("out/_temporary/job.json"), manifest).unwrap();
+    fs::write(sandbox.dir.path("out/_temporary/job.json"), manifest).unwrap();
     execute(&mut mr("worker")).exits(0);
     assert!(coordinator.0.wait().unwrap().success());
     execute(&mut mr("worker")).exits(0);

@@ -7,7 +7,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::screen::{RELEASE, assert_seen, wait_for_pane};
-use super::serve::{Server, empty, unpack};
+use super::serve::Server;
+use crate::support::example::Example;
 use crate::support::tab::Tab;
 
 /// Returns what a reader sees of the view, in all panes. A change of the layout takes a frame to be drawn.
@@ -64,9 +65,8 @@ fn assert_history(tab: &mut Tab, step: i32, view: &Value) {
 #[test]
 fn each_entry_of_the_cause_leads_to_its_operation_node_and_moment_also_after_a_reload() {
     let Some(mut tab) = Tab::new() else { return };
-    let example = empty();
-    unpack(RELEASE, example.0.path());
-    write_dense_logs(&example.0.path().join("runs/stale"));
+    let example = Example::unpacked(RELEASE);
+    write_dense_logs(&example.path("runs/stale"));
     example.run("report runs/stale --again").exits(0);
     let diagnosis = &example.json("check runs/stale", 10)["diagnosis"];
     let entries = ["observations", "incidents", "rare_lines"].map(|name| diagnosis[name].as_array().unwrap());
@@ -147,10 +147,10 @@ fn the_counterexample_follows_the_current_anomaly_and_the_count_includes_those_l
             writeln!(text, "{{:process 0, :type :ok, :f :{f}, :value [{key} {result}]}}").unwrap();
         }
     }
-    let example = empty();
+    let example = Example::empty();
     example.write("history.edn", &text);
     example.run("report history.edn").exits(0);
-    tab.open(&format!("file://{}/report.html", example.0.path().display()));
+    tab.open(&format!("file://{}/report.html", example.root().display()));
     let first = tab.eval(VIEW);
     tab.press(&["n"]);
     assert!(tab.text("#panel .problem").ends_with("(2 of 50 shown, 66 in all)"));
@@ -162,9 +162,8 @@ fn the_counterexample_follows_the_current_anomaly_and_the_count_includes_those_l
 #[test]
 fn a_live_update_leaves_what_is_being_typed() {
     let Some(mut tab) = Tab::new() else { return };
-    let example = empty();
-    unpack(RELEASE, example.0.path());
-    let run = example.0.path().join("runs/stale");
+    let example = Example::unpacked(RELEASE);
+    let run = example.path("runs/stale");
     fs::remove_file(run.join("verdict.json")).unwrap();
     fs::remove_file(run.join("report.html")).unwrap();
     let server = Server::start(&example, "runs");
@@ -177,7 +176,7 @@ fn a_live_update_leaves_what_is_being_typed() {
         window.setTimeout = (callback, delay) => (delay >= 1000 ? (window.poll = callback) : schedule(callback, delay));
         window.fetch = async () => { window.updates = (window.updates ?? 0) + 1; return Response.json(update()); };</script>";
     example.write("live.html", &page.replacen("<body>", &format!("<body>{script}"), 1));
-    tab.open(&format!("file://{}/live.html", example.0.path().display()));
+    tab.open(&format!("file://{}/live.html", example.root().display()));
 
     let filter = "outcome:ok time:2s..4s";
     tab.eval("document.getElementById('filter').focus()");

@@ -123,10 +123,10 @@ fn filter(random: &mut Random, base_ns: u64, step_ns: u64) -> String {
 
 /// Writes a history, and opens its report.
 fn open(text: &str, flags: &str) -> Option<(Example, Tab)> {
-    let (example, mut tab) = (Example(tempfile::tempdir().unwrap()), Tab::new()?);
+    let (example, mut tab) = (Example::empty(), Tab::new()?);
     example.write("history.edn", text);
     example.run(format!("report history.edn {flags}").trim_end()).exits(0);
-    tab.open(&url(&example.0.path().join("report.html")));
+    tab.open(&url(&example.path("report.html")));
     Some((example, tab))
 }
 
@@ -179,8 +179,8 @@ fn the_page_and_the_terminal_select_the_same_operations() {
 #[test]
 fn they_agree_on_a_run_with_faults_and_roles() {
     let Some(mut tab) = Tab::new() else { return };
-    let dir = crate::reproduce::causes::unpack("tests/releases/jobs-1/run.tar.xz");
-    let run = dir.path().join("run");
+    let dir = Example::unpacked("tests/releases/jobs-1/run.tar.xz");
+    let run = dir.path("run");
     execute(ordeal(["report", "--again"]).arg(&run)).exits(0);
     tab.open(&url(&run.join("report.html")));
     let show = || {
@@ -274,8 +274,8 @@ fn lanes_faults_and_logical_times_are_named_as_the_history_has_them() {
 #[test]
 fn the_plots_mark_a_crash() {
     let Some(mut tab) = Tab::new() else { return };
-    let dir = crate::reproduce::causes::unpack("tests/releases/problems-1/run.tar.xz");
-    let run = dir.path().join("run");
+    let dir = Example::unpacked("tests/releases/problems-1/run.tar.xz");
+    let run = dir.path("run");
     execute(ordeal(["report", "--again"]).arg(&run)).exits(0);
     tab.open(&url(&run.join("report.html")));
     assert!(tab.eval("document.getElementById('plot').ariaDescription").to_string().contains("crash of n"));
@@ -292,12 +292,12 @@ fn the_plots_mark_a_crash() {
 #[test]
 fn messages_follow_the_timeline_and_heartbeats_can_be_shown() {
     let Some(mut tab) = Tab::new() else { return };
-    let dir = crate::reproduce::causes::unpack("tests/cases/zookeeper-lost-write.tar.xz");
+    let dir = Example::unpacked("tests/cases/zookeeper-lost-write.tar.xz");
     let kinds = ["Heartbeat", "<b>Append</b>"];
     let packet = |tenth: usize| format!("{tenth}00000000 n1>n2 {tenth} passed 0 60 {}\n", kinds[tenth % 2]);
-    std::fs::write(dir.path().join("run/packets.log"), String::from_iter((1..400).map(packet))).unwrap();
-    execute(ordeal(["report", "run", "--again"]).current_dir(&dir)).exits(0);
-    tab.open(&url(&dir.path().join("run/report.html")));
+    std::fs::write(dir.path("run/packets.log"), String::from_iter((1..400).map(packet))).unwrap();
+    execute(ordeal(["report", "run", "--again"]).current_dir(dir.root())).exits(0);
+    tab.open(&url(&dir.path("run/report.html")));
     let diagram =
         |tab: &mut Tab| tab.eval("document.getElementById('message-diagram').textContent").to_string();
     assert_eq!(tab.text("#message-title"), "Packets around the violation");
@@ -317,7 +317,7 @@ fn messages_follow_the_timeline_and_heartbeats_can_be_shown() {
 
 #[test]
 fn the_terminal_leads_back_to_the_file_and_counts_errors() {
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     let stale = "{:index 700, :time 2000000000, :process 1000, :type :invoke, :f :read, :value [\"k2\" nil]}
                  {:index 701, :time 2000000001, :process 1000, :type :ok, :f :read, :value [\"k2\" nil]}";
     example.write("h.edn", &(history(false, 0, 1_000_000) + stale));

@@ -7,7 +7,7 @@ use std::fs;
 use serde_json::json;
 use test_support::{Need, require};
 
-use super::serve::{Server, empty, unpack};
+use super::serve::Server;
 use crate::support::example::Example;
 use crate::support::tab::Tab;
 
@@ -40,10 +40,9 @@ const AUDIT: &str = "async (context) => {
 /// Opens the report of a stored run on a laptop's screen, and returns its address.
 fn open_run(archive: &str, run: &str) -> Option<(Example, Tab, String)> {
     let mut tab = Tab::new()?;
-    let example = empty();
-    unpack(archive, example.0.path());
+    let example = Example::unpacked(archive);
     example.run(&format!("report {run} --again")).exits(0);
-    let url = format!("file://{}/{run}/report.html", example.0.path().display());
+    let url = format!("file://{}/{run}/report.html", example.root().display());
     tab.resize(1440, 900);
     tab.open(&url);
     Some((example, tab, url))
@@ -124,11 +123,11 @@ fn many_faults_and_a_warning_leave_the_culprit_on_the_first_screen() {
     }
     text +=
         "{:process 0, :type :invoke, :f :read, :value nil}\n{:process 0, :type :ok, :f :read, :value 14}\n";
-    let example = empty();
+    let example = Example::empty();
     example.write("history.edn", &text);
     example.run("report history.edn --model counter").exits(0);
     tab.resize(1440, 900);
-    tab.open(&format!("file://{}/report.html", example.0.path().display()));
+    tab.open(&format!("file://{}/report.html", example.root().display()));
     let picture = tab.eval("({ ...document.getElementById('picture').dataset })");
     let in_view = BTreeSet::from_iter(picture["pinnedInView"].as_str().unwrap().split(' '));
     assert!(in_view.contains(picture["culprit"].as_str().unwrap()) && in_view.len() > 3, "{picture}");
@@ -221,9 +220,9 @@ fn every_kind_of_page_meets_wcag_aa_in_both_themes_and_fits_a_phone() {
     }
     let Some(mut tab) = Tab::new() else { return };
     let axe = fs::read_to_string(std::env::var_os("ORDEAL_AXE").unwrap()).unwrap();
-    let example = empty();
-    let store = example.0.path();
-    unpack(RELEASE, store);
+    let example = Example::empty();
+    let store = example.root();
+    example.unpack(RELEASE, ".");
     // A run without its verdict has the page of a run in progress.
     fs::remove_file(store.join("runs/jobs/verdict.json")).unwrap();
     fs::remove_file(store.join("night/index.html")).unwrap();

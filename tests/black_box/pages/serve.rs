@@ -57,16 +57,6 @@ impl Server {
     }
 }
 
-pub(super) fn empty() -> Example {
-    Example(tempfile::tempdir().unwrap())
-}
-
-pub(super) fn unpack(archive: &str, dir: &Path) {
-    fs::create_dir_all(dir).unwrap();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(archive);
-    execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(dir)).exits(0);
-}
-
 /// Returns the name, size and time of every file.
 fn inventory(dir: &Path) -> String {
     execute(Command::new("find").arg(dir).args(["-printf", "%p %s %T@\n"])).exits(0).stdout
@@ -75,12 +65,12 @@ fn inventory(dir: &Path) -> String {
 #[test]
 fn results_of_every_kind_and_release_are_listed_and_open_without_a_write() {
     let Some(mut tab) = Tab::new() else { return };
-    let example = empty();
-    let store = example.0.path().join("store");
-    unpack("tests/cases/zookeeper-lost-write.tar.xz", &store);
+    let example = Example::empty();
+    let store = example.path("store");
+    example.unpack("tests/cases/zookeeper-lost-write.tar.xz", "store");
     fs::rename(store.join("run"), store.join(HOSTILE)).unwrap();
     for archive in ["release-323f3de", "c10d5e2/release-c10d5e2", "5e7d84f/release-5e7d84f"] {
-        unpack(&format!("tests/releases/{archive}.tar.xz"), &store.join(archive));
+        example.unpack(&format!("tests/releases/{archive}.tar.xz"), &format!("store/{archive}"));
     }
     let jepsen = store.join("jepsen/queue/20161214T113726.000Z");
     fs::create_dir_all(&jepsen).unwrap();
@@ -131,9 +121,9 @@ fn results_of_every_kind_and_release_are_listed_and_open_without_a_write() {
 
 #[test]
 fn nothing_outside_the_directory_is_served_and_no_stored_script_can_read() {
-    let example = empty();
-    let store = example.0.path().join("store");
-    unpack("tests/cases/zookeeper-lost-write.tar.xz", &store);
+    let example = Example::empty();
+    let store = example.path("store");
+    example.unpack("tests/cases/zookeeper-lost-write.tar.xz", "store");
     example.write("secret", "the secret");
     example.write("store/page.html", "<script>alert(1)</script>");
     symlink("../secret", store.join("link")).unwrap();
@@ -141,7 +131,7 @@ fn nothing_outside_the_directory_is_served_and_no_stored_script_can_read() {
     symlink("run", store.join("latest")).unwrap();
     execute(Command::new("mkfifo").arg(store.join("pipe"))).exits(0);
     let server = Server::start(&example, "store");
-    let absolute = format!("/{}/secret", example.0.path().display());
+    let absolute = format!("/{}/secret", example.root().display());
     for path in [
         "/../secret",
         "/%2e%2e/secret",
@@ -186,7 +176,7 @@ fn nothing_outside_the_directory_is_served_and_no_stored_script_can_read() {
     // A page would quote a log that is a link.
     let log = store.join("run/nodes/n1/log");
     fs::rename(&log, store.join("kept")).unwrap();
-    symlink(example.0.path().join("secret"), &log).unwrap();
+    symlink(example.path("secret"), &log).unwrap();
     assert!(!server.get("/run/report.html", 403).contains("the secret"));
     fs::rename(store.join("kept"), &log).unwrap();
 
@@ -203,13 +193,13 @@ fn nothing_outside_the_directory_is_served_and_no_stored_script_can_read() {
 #[test]
 fn a_run_in_progress_is_followed_in_the_browser_and_in_the_terminal() {
     let Some(mut tab) = Tab::new() else { return };
-    let example = empty();
+    let example = Example::empty();
     example.write("faults", "0.5 pause n1 for 0.2\n");
     let mut command = example.command(&format!("{RUN} --time 10m --schedule faults"));
     let mut run = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    wait_until("the run", || example.0.path().join("ordeal-runs/latest/events.jsonl").exists());
+    wait_until("the run", || example.path("ordeal-runs/latest/events.jsonl").exists());
     wait_until("its lock", || example.run("list").stdout.contains("running"));
-    let output = fs::File::create(example.0.path().join("followed")).unwrap();
+    let output = fs::File::create(example.path("followed")).unwrap();
     let mut follower = ChildGuard(example.command("logs --follow --node n1").stdout(output).spawn().unwrap());
     let server = Server::start(&example, "ordeal-runs");
     assert_eq!(server.get("/?verdict=running", 200).matches("<tr><td>").count(), 1);
@@ -258,9 +248,9 @@ fn hard_history() -> String {
 
 #[test]
 fn neither_a_hard_history_nor_idle_connections_delay_another_page() {
-    let example = empty();
+    let example = Example::empty();
     for (test, history) in [("hard", hard_history().as_str()), ("small", JEPSEN)] {
-        let dir = example.0.path().join("store").join(test);
+        let dir = example.path("store").join(test);
         fs::create_dir_all(&dir).unwrap();
         fs::write(dir.join("history.edn"), history).unwrap();
     }
@@ -288,7 +278,7 @@ fn neither_a_hard_history_nor_idle_connections_delay_another_page() {
 
 #[test]
 fn two_runs_are_compared() {
-    let example = empty();
+    let example = Example::empty();
     example.write("faults", "0.3 on answer 5: kill n1 for 0.5\n");
     let run = format!("{RUN} --time 1s --node-arg=--quota-bytes=");
     example

@@ -29,9 +29,7 @@ fn example(start: &str) -> Option<Example> {
 }
 
 pub(crate) fn unpack(archive: &str) -> tempfile::TempDir {
-    let (dir, archive) = (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(archive));
-    execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
-    dir
+    Example::unpacked(archive).0
 }
 
 fn roles(diagnosis: &Value) -> Vec<&str> {
@@ -161,11 +159,10 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     let positions = ["  n1  listening", "  --  fault: power", "  n1  <b>discarding"]
         .map(|text| logs.find(text).expect(text));
     assert!(times.is_sorted() && positions.is_sorted() && is_plain(&logs), "{logs}");
-    assert!(fs::read(example.0.path().join("ordeal-runs/latest/nodes/n1/log")).unwrap().contains(&0xff));
+    assert!(fs::read(example.path("ordeal-runs/latest/nodes/n1/log")).unwrap().contains(&0xff));
     assert!(is_plain(&run("show").exits(0).stdout));
     if let Some(browser) = Browser::new() {
-        let dom =
-            click(&browser, &example.0.path().join("ordeal-runs/latest/report.html"), "<b>discarding</b>");
+        let dom = click(&browser, &example.path("ordeal-runs/latest/report.html"), "<b>discarding</b>");
         assert!(
             attribute::<String>(&dom, "chosen").contains("discarding")
                 && attribute::<f64>(&dom, "cursor") > 1e9
@@ -186,7 +183,7 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     );
     assert!(report.lines().all(|line| line.starts_with("    ") || !line.contains('<')), "{report}");
     for private in
-        [SECRET, "hunter-two", "/home/someone", example.0.path().to_str().unwrap(), "not for the export"]
+        [SECRET, "hunter-two", "/home/someone", example.root().to_str().unwrap(), "not for the export"]
     {
         execute(Command::new("grep").args(["-rlF", private]).arg(&out)).exits(1);
     }
@@ -219,7 +216,7 @@ fn every_place_describes_the_shrunk_run_and_names_what_its_power_loss_undid() {
     example.run("shrink latest --budget 1ms --jobs 1").exits(0);
 
     // The shrunk run moves with the original.
-    let root = example.0.path();
+    let root = example.root();
     fs::rename(root.join("ordeal-runs/latest").canonicalize().unwrap(), root.join("moved")).unwrap();
     let original = example.json("show moved", 0);
     let shrunk = &original["shrunk_run"];
@@ -294,7 +291,7 @@ print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";
             command
                 .args(["-c", measure, ORDEAL])
                 .args(line.split(' '))
-                .current_dir(&example.0)
+                .current_dir(example.root())
                 .env_remove("ORDEAL_STORE");
             let peak_kib: u64 = execute(&mut command).exits(0).stdout.trim().parse().unwrap();
             assert!(peak_kib < 200 << 10, "{line}: {peak_kib} KiB");

@@ -35,7 +35,7 @@ pub(crate) fn idle_system() -> Option<Example> {
     if !require(&[Need::KernelNetwork, Need::Program("ip")]) {
         return None;
     }
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     example.write("system.toml", SYSTEM);
     let script = "mkdir -p commands/main; cd commands/main; printf '#!/bin/sh\\nexit $CODE\\n' >singleton_driver_a; chmod +x *";
     shell(&example, script);
@@ -45,7 +45,7 @@ pub(crate) fn idle_system() -> Option<Example> {
 /// Runs a script that must succeed.
 #[track_caller]
 pub(crate) fn shell(example: &Example, script: &str) {
-    execute(Command::new("sh").args(["-ec", script]).current_dir(&example.0)).exits(0);
+    execute(Command::new("sh").args(["-ec", script]).current_dir(example.root())).exits(0);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_failing_run_keeps_each_answer_and_a_passing_run_none() {
     example.write("system.toml", &format!("{SYSTEM}{BROKEN_DIAGNOSTICS}"));
     example.run("system check .").exits(13).reports_error("[diagnostics.fails]").stderr_has("no quorum");
     example.run("run --system . --faults none --set code=0").exits(0);
-    assert!(!example.0.path().join("ordeal-runs/latest/diagnostics.json").exists());
+    assert!(!example.path("ordeal-runs/latest/diagnostics.json").exists());
 
     example.run("run --system . --faults none").exits(10);
     let stored = json(&example.read("ordeal-runs/latest/diagnostics.json"));
@@ -83,7 +83,7 @@ fn a_failing_run_keeps_each_answer_and_a_passing_run_none() {
 
 #[test]
 fn the_built_in_store_has_a_status() {
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     example.run("run --net proxy --nodes 1 --faults none --time 1s --require-ops 1000000000").exits(14);
     let stored = json(&example.read("ordeal-runs/latest/diagnostics.json"));
     let status = json(stored["diagnostics"][0]["output"].as_str().unwrap());
@@ -92,8 +92,7 @@ fn the_built_in_store_has_a_status() {
 
 #[test]
 fn a_run_with_version_1_of_the_file_shows_it() {
-    let dir = super::causes::unpack("tests/releases/diagnostics-1/run.tar.xz");
-    Example(dir)
+    Example::unpacked("tests/releases/diagnostics-1/run.tar.xz")
         .run("show -v run")
         .exits(0)
         .stdout_has("fails on n1 failed: exit status: 3\n  | no quorum\n");

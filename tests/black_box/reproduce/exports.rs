@@ -10,7 +10,7 @@ use crate::{CommandOutput, ORDEAL, execute, json, ordeal};
 const CRASH_TEST: &str = "crash-test --seed 1 --operations 100 --states 1 --recovery-timeout 2m";
 
 fn shell(example: &Example, script: &str) {
-    execute(Command::new("sh").args(["-ec", script, ORDEAL]).current_dir(&example.0)).exits(0);
+    execute(Command::new("sh").args(["-ec", script, ORDEAL]).current_dir(example.root())).exits(0);
 }
 
 /// A system in `kv` with a virtual environment, a launcher on its `path`, a package, a module in a sibling directory,
@@ -46,7 +46,7 @@ fn scattered_system() -> Option<(Example, String)> {
         command = ["launch", "{{ python }}", "{{ program }}", "--ip={{ ip }}", "--port=4000", "--primary={{ ip }}", "--fsync=off"]
         env = { CONF = "{{here}}/{{ name }}.conf" }"#,
     );
-    let dir = example.0.path().display();
+    let dir = example.root().display();
     let flags = format!(
         "--system kv --set python={dir}/venv/bin/python --set program={dir}/kv/server.py --set disk=strict"
     );
@@ -58,8 +58,8 @@ fn reproduce_elsewhere(example: Example) -> CommandOutput {
     assert!(example.read("bug/README.md").contains("disk model   strict"));
     let dir = tempfile::tempdir().unwrap();
     let moved = dir.path().join("a bug");
-    fs::rename(example.0.path().join("bug"), &moved).unwrap();
-    for private in ["unrelated", "$PWD", example.0.path().to_str().unwrap()] {
+    fs::rename(example.path("bug"), &moved).unwrap();
+    for private in ["unrelated", "$PWD", example.root().to_str().unwrap()] {
         execute(Command::new("grep").args(["-rlF", private]).arg(&moved)).exits(1);
     }
     drop(example);
@@ -103,8 +103,8 @@ fn a_run_from_another_checkout_replays_and_exports() {
     shell(&original, "$0 system init kv");
     original.edit("kv/system.toml", "\nname = ", "\ncrash_patterns = ['^listening']\nname = ");
     original.run("run --system kv --nodes 1 --faults none --time 1s").exits(12);
-    let download = Example(tempfile::tempdir().unwrap());
-    fs::rename(original.0.path().join("ordeal-runs"), download.0.path().join("ordeal-runs")).unwrap();
+    let download = Example::empty();
+    fs::rename(original.path("ordeal-runs"), download.path("ordeal-runs")).unwrap();
     drop(original);
 
     download.run("export -o bug").exits(3).reports_error("does not exist").stderr_has("client.py, server.py");
@@ -118,7 +118,7 @@ fn a_run_from_another_checkout_replays_and_exports() {
 fn the_variables_of_the_shell_stay_out_of_a_report() {
     let example = Example::new();
     example.run("run --nodes 1 --faults none --time 1s --require-ops 1000000000").exits(14);
-    execute(example.command("export -o bug").env("_", ORDEAL).env("PWD", example.0.path())).exits(0);
+    execute(example.command("export -o bug").env("_", ORDEAL).env("PWD", example.root())).exits(0);
     let report = example.read("bug/README.md");
     assert!(
         report.starts_with(concat!("# ordeal ", env!("CARGO_PKG_VERSION"), ": ")) && !report.contains('$'),

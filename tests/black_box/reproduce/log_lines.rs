@@ -61,7 +61,7 @@ const CAUSE: &str = "INFO using the <b>fast</b> path";
 
 fn system(passes: u32, fault: &str) -> Option<Example> {
     let example = Example::needing("system.toml")?;
-    let counter = example.0.path().join("passes");
+    let counter = example.path("passes");
     example.write("system.toml", &SYSTEM.replace("PASSES", counter.to_str().unwrap()));
     example.write("server.py", SERVER);
     example.write("passes", &passes.to_string());

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use test_support::{Need, require};
 
+use crate::support::example::Example;
 use crate::{ORDEAL, execute, json, ordeal};
 
 #[test]
@@ -109,8 +110,8 @@ fn runs_with_and_without_version_1_of_the_problems_file_have_their_signatures() 
 
 #[test]
 fn a_run_with_version_1_of_the_warnings_and_availability_files_shows_both() {
-    let dir = super::causes::unpack("tests/releases/warnings-1/run.tar.xz");
-    let shown = json(&execute(ordeal(["show", "--json"]).arg(dir.path().join("run"))).exits(0).stdout);
+    let dir = Example::unpacked("tests/releases/warnings-1/run.tar.xz");
+    let shown = json(&execute(ordeal(["show", "--json"]).arg(dir.path("run"))).exits(0).stdout);
     let warnings = shown["warning_details"].as_array().unwrap();
     let kinds = Vec::from_iter(warnings.iter().map(|warning| &warning["kind"]));
     assert_eq!(kinds, ["dead-thread", "extra-leaders", "no-writes"]);

@@ -1,7 +1,6 @@
 //! The description of a failure, and the results of a run that has been moved or exported.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::process::Command;
 
 use test_support::{Need, require};
@@ -14,16 +13,9 @@ pub(crate) fn repeat_command(page: &str) -> &str {
     page.split_once("To repeat it: <code>").unwrap().1.split_once("</code>").unwrap().0
 }
 
-fn write_program(example: &Example, name: &str, text: &str) {
-    let path = example.0.path().join(name);
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(&path, text).unwrap();
-    fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
-}
-
 #[test]
 fn a_moved_run_stays_weak_and_its_report_follows_it() {
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     // The trigger never fires, so the run is weak.
     let schedule = "set nodes 1\nset clients 2\nset time 1s\n0.1 on answer 1000000: pause n1 for 0.1\n";
     example.write("schedule", schedule);
@@ -32,7 +24,7 @@ fn a_moved_run_stays_weak_and_its_report_follows_it() {
     let dir = summary["dir"].as_str().unwrap();
     assert_eq!(repeat_command(&example.read("before/latest/report.html")), format!("ordeal replay {dir}"));
 
-    fs::rename(example.0.path().join("before"), example.0.path().join("after")).unwrap();
+    fs::rename(example.path("before"), example.path("after")).unwrap();
     let moved = dir.replace("/before/", "/after/");
     assert_eq!(example.json("list --store after", 0)["verdict"], "valid, but weak");
     let shown = example.json("show --store after", 0);
@@ -44,7 +36,7 @@ fn a_moved_run_stays_weak_and_its_report_follows_it() {
 
 #[test]
 fn a_scenario_refuses_the_settings_that_it_would_ignore() {
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     for flag in ["--replicas=3", "--consistency-models=serializable", "--nodes=3", "--speed=2", "--pcap"] {
         let name = flag.split('=').next().unwrap();
         example.run(&format!("run --dry-run --scenario backup {flag}")).exits(2).stderr_has(name);
@@ -59,21 +51,21 @@ fn a_crash_is_named_by_its_trace_and_leaves_the_verdict_of_the_commands() {
     if !require(&[Need::KernelNetwork, Need::Program("python3")]) {
         return;
     }
-    let example = Example(tempfile::tempdir().unwrap());
-    let here = example.0.path().display();
+    let example = Example::empty();
+    let here = example.root().display();
     let server = format!(
         "#!/usr/bin/env python3\nimport os, time\ndef descend(depth):\n    return step(depth - 1)\n\
          def step(depth):\n    return descend(depth) if depth else {{}}['order']\n\
          while not os.path.exists('{here}/go') or os.path.islink('{here}/crashed'):\n    time.sleep(0.02)\n\
          os.symlink(str(os.getpid()), '{here}/crashed')\ndescend(30)\n"
     );
-    write_program(&example, "server", &server);
+    example.write_program("server", &server);
     let driver = format!(
         "#!/bin/sh\ntouch {here}/go\n\
          until [ -L {here}/crashed ] && [ ! -e /proc/$(readlink {here}/crashed) ]; do sleep 0.1; done\n"
     );
-    write_program(&example, "commands/parallel_driver_wait", &driver);
-    write_program(&example, "commands/finally_pass", "#!/bin/sh\n");
+    example.write_program("commands/parallel_driver_wait", &driver);
+    example.write_program("commands/finally_pass", "#!/bin/sh\n");
     let system =
         "name = 'shop'\ncommands = { dir = 'commands' }\nprocess = [{ command = ['{{ here }}/server'] }]";
     example.write("system.toml", system);
@@ -92,13 +84,10 @@ fn a_failed_command_is_named_by_its_trace_and_keeps_its_signature() {
     if !require(&[Need::KernelNetwork]) {
         return;
     }
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     let trace = "Error: no order\n    at load (/app/a.js:2:9)\n\nNode.js v20.1.0";
-    write_program(
-        &example,
-        "commands/parallel_driver_load",
-        &format!("#!/bin/sh\necho '{trace}' >&2\nexit 1\n"),
-    );
+    example
+        .write_program("commands/parallel_driver_load", &format!("#!/bin/sh\necho '{trace}' >&2\nexit 1\n"));
     let system =
         "name = 'shop'\ncommands = { dir = 'commands' }\nprocess = [{ command = ['sleep', '1000'] }]";
     example.write("system.toml", system);
@@ -122,14 +111,14 @@ fn an_export_keeps_its_own_paths_although_a_variable_holds_them() {
     if !require(&[Need::KernelNetwork, Need::Program("python3")]) {
         return;
     }
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     // Files that share no directory with the system go under `external`, with their whole path.
     let far = tempfile::Builder::new().prefix("ordeal-test").tempdir_in("/var/tmp").unwrap();
     let library = far.path().join("library");
     fs::create_dir(&library).unwrap();
     fs::write(library.join("settings.py"), "import time; time.sleep(1000)").unwrap();
-    write_program(&example, "system/commands/parallel_driver_idle", "#!/bin/sh\nsleep 0.1\n");
-    write_program(&example, "system/commands/finally_fail", "#!/bin/sh\n[ -z \"$BROKEN\" ]\n");
+    example.write_program("system/commands/parallel_driver_idle", "#!/bin/sh\nsleep 0.1\n");
+    example.write_program("system/commands/finally_fail", "#!/bin/sh\n[ -z \"$BROKEN\" ]\n");
     let system = format!(
         "name = 'shop'\ncommands = {{ dir = 'commands', env = {{ BROKEN = 'yes' }} }}\n\
          process = [{{ command = ['python3', '-c', 'import settings'], env = {{ PYTHONPATH = {library:?} }} }}]"
@@ -142,6 +131,6 @@ fn an_export_keeps_its_own_paths_although_a_variable_holds_them() {
 
     drop(far);
     let mut reproduce = Command::new(ORDEAL);
-    reproduce.args(["run", "--json", "--schedule", "schedule"]).current_dir(example.0.path().join("bug"));
+    reproduce.args(["run", "--json", "--schedule", "schedule"]).current_dir(example.path("bug"));
     assert_eq!(json(&execute(&mut reproduce).exits(10).stdout)["findings"].as_array().unwrap().len(), 1);
 }

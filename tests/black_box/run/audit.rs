@@ -34,7 +34,7 @@ fn assert_confirmed(example: &Example, summary: &Value) {
     let signature = "violation: a value is lost if the power fails just after a client has seen a write (see crash-state/)";
     assert_eq!([&problem["kind"], &problem["signature"]], ["not-durable", signature]);
     assert_eq!(summary["anomalies"], Value::Array(Vec::new()));
-    let kept = example.0.path().join(Path::new(summary["dir"].as_str().unwrap())).join("crash-state");
+    let kept = example.path(Path::new(summary["dir"].as_str().unwrap())).join("crash-state");
     assert!(kept.join("n1/data").is_dir() && kept.join("n1/log").is_file(), "{}", kept.display());
     example.run(&format!("check {}", kept.join("history.jsonl").display())).exits(10);
 }

@@ -56,7 +56,7 @@ fn system(keys: &str, fault: &str) -> Option<Example> {
     if !require(&[Need::KernelNetwork, Need::SimulatedDisks, Need::Program("python3")]) {
         return None;
     }
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     example.write("system.toml", &format!("{SYSTEM}{keys}"));
     example.write("server.py", SERVER);
     example.write("faults", &format!("0 on answer 80: {fault}\n"));
@@ -85,7 +85,7 @@ fn data_outside_the_simulated_disk_leaves_durability_not_evaluated() {
     for (mode, proof) in [("syncs", "/journal"), ("buffers", "/journal"), ("reopens", "without any sync")] {
         let Some(example) = system("", "power n1 for 0.1") else { return };
         let summary =
-            example.json(&format!("{RUN} --set place={} --set mode={mode}", example.0.path().display()), 11);
+            example.json(&format!("{RUN} --set place={} --set mode={mode}", example.root().display()), 11);
         assert_eq!(checks_with(&summary, "not-evaluated"), ["durability"], "{summary:#}");
         assert!(summary["outcome"]["headline"].as_str().unwrap().contains(proof), "{mode}: {summary:#}");
     }
@@ -113,7 +113,7 @@ fn a_part_of_the_data_outside_the_disk_is_told_from_logs_and_pid_files() {
     with_files_beside_the_disk(&example);
     let crash_test = "crash-test --system system.toml --operations 50 --states 3 --recovery-timeout 2m";
     let beside = "--set place=.. --set mode=reopens";
-    let elsewhere = format!("--set place={}", example.0.path().display());
+    let elsewhere = format!("--set place={}", example.root().display());
     for line in [format!("{RUN} {beside}"), format!("{RUN} {elsewhere}"), format!("{crash_test} {beside}")] {
         let result = example.json(&line, 11);
         assert_eq!(checks_with(&result, "not-evaluated"), ["durability"], "{result:#}");
@@ -140,13 +140,13 @@ if not os.path.exists("/usr/lib/libvoidstar.so"):
     print(json.dumps({"antithesis_assert": report}), file=open(os.environ["ANTITHESIS_SDK_LOCAL_OUTPUT"], "a"), flush=True)
 class Handler"#;
     example.edit("server.py", "\nclass Handler", assertion);
-    std::fs::create_dir(example.0.path().join("mock")).unwrap();
+    std::fs::create_dir(example.path("mock")).unwrap();
     let script = format!("{mount} && exec \"$0\" {RUN} --json");
     // The second file takes the place to which the library would be moved.
     for (file, code, status) in [("libvoidstar.so", 10, "failed"), ("ordeal", 11, "not-evaluated")] {
         example.write(&format!("mock/{file}"), "");
         let mut command = Command::new("unshare");
-        let output = execute(command.args(["-rm", "sh", "-c", &script, ORDEAL]).current_dir(&example.0));
+        let output = execute(command.args(["-rm", "sh", "-c", &script, ORDEAL]).current_dir(example.root()));
         assert_eq!(checks_with(&json(&output.exits(code).stdout), status), ["assertions"]);
     }
 }
@@ -202,7 +202,7 @@ fn timed_faults_find_a_gap_that_the_next_restart_would_repair() {
 
 #[test]
 fn a_written_key_without_a_final_read_is_unknown() {
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     let operation = |f: &str, key: &str, rest: &str| {
         let line = |kind: &str| {
             format!(r#"{{"process":0,"type":"{kind}","f":"{f}","key":"{key}","value":1{rest}}}"#)

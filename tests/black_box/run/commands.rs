@@ -1,7 +1,6 @@
 //! The user's own commands as the workload, and the assertions of the real Antithesis SDKs.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::process::{Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
@@ -46,7 +45,7 @@ type Scripts<'a> = &'a [(&'a str, &'a str)];
 /// Returns a directory with a system file, and with shell scripts in `test`.
 fn project(needs: &[Need<'_>], system: &str, scripts: Scripts<'_>) -> Option<Example> {
     require(&[&[Need::KernelNetwork], needs].concat()).then(|| {
-        let example = Example(tempfile::tempdir().unwrap());
+        let example = Example::empty();
         example.write("system.toml", system);
         scripts.iter().for_each(|(name, text)| add(&example, name, text));
         example
@@ -60,14 +59,8 @@ fn server_project(scripts: Scripts<'_>) -> Option<Example> {
 }
 
 fn add(example: &Example, name: &str, text: &str) {
-    let path = example.0.path().join("test").join(name);
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(
-        &path,
-        if text.starts_with("#!") { text.to_owned() } else { format!("#!/bin/sh -e\n{text}\n") },
-    )
-    .unwrap();
-    fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+    let text = if text.starts_with("#!") { text.to_owned() } else { format!("#!/bin/sh -e\n{text}\n") };
+    example.write_program(&format!("test/{name}"), &text);
 }
 
 fn weak_kinds(summary: &Value) -> Vec<&str> {
@@ -107,7 +100,7 @@ fn each_kind_of_command_runs_when_its_prefix_says() {
     assert!(example.run("logs latest").exits(0).stdout.contains("anytime_a: <i>checked</i>"));
     assert!(!example.read("ordeal-runs/latest/report.html").contains("<i>checked"));
     example.run("check latest").exits(0);
-    assert_eq!(fs::read_dir(example.0.path().join("test")).unwrap().count(), scripts.len());
+    assert_eq!(fs::read_dir(example.path("test")).unwrap().count(), scripts.len());
 }
 
 #[test]
@@ -133,15 +126,11 @@ fn the_verdict_follows_from_how_the_commands_end() {
         let Some(example) = project(&[], IDLE_NODE, scripts) else { return };
         let outcome = &example.json(RUN, code)["outcome"];
         assert!(format!("{} {}", outcome["title"], outcome["headline"]).contains(expected), "{outcome}");
-        assert_eq!(processes_of(example.0.path()), [], "{expected}");
+        assert_eq!(processes_of(example.root()), [], "{expected}");
         if code == 10 {
             example.run("check latest").exits(10);
             example.run("export latest --output bundle").exits(0);
-            assert!(
-                execute(Command::new("find").arg(example.0.path().join("bundle")))
-                    .stdout
-                    .contains(scripts[0].0)
-            );
+            assert!(execute(Command::new("find").arg(example.path("bundle"))).stdout.contains(scripts[0].0));
         }
     }
 }
@@ -190,7 +179,7 @@ fn a_template_needs_only_an_anytime_command() {
     let Some(example) = project(&[], IDLE_NODE, &scripts) else { return };
     let output = example.run("system check system.toml").exits(0);
     assert!(output.stdout.contains("never drawn: idle"), "{}", output.stdout);
-    assert!(example.0.path().join("test/watch/ran").exists());
+    assert!(example.path("test/watch/ran").exists());
     add(&example, "watch/anytime_a", "false");
     example.json(&RUN.replace("1s", "3s"), 10);
 }
@@ -239,11 +228,11 @@ os._exit(0)
 fn a_command_that_is_stopped_with_the_harness_has_not_failed() {
     let driver = ("parallel_driver_a", "touch \"${0%/*}/../running\"; while :; do sleep 0.01; done");
     let Some(example) = project(&[], IDLE_NODE, &[driver]) else { return };
-    let store = example.0.path().join("runs");
+    let store = example.path("runs");
     let mut command = example.command(&format!("{} --store {}", RUN.replace("1s", "60s"), store.display()));
     let mut run = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    wait_until("a command runs", || example.0.path().join("running").exists());
-    for (pid, _) in processes_of(example.0.path()).into_iter().rev() {
+    wait_until("a command runs", || example.path("running").exists());
+    for (pid, _) in processes_of(example.root()).into_iter().rev() {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }
     assert_eq!(run.0.wait().unwrap().code(), Some(130));
@@ -345,14 +334,14 @@ fn commands_in_an_image_wait_for_its_set_up_and_are_spared() {
         return;
     };
     let mut build = Command::new(format!("{ROOT}/examples/compose/make_image.py"));
-    build.args(["plain.tar", "--cmd=sleep", "--cmd=1000"]).current_dir(&example.0);
+    build.args(["plain.tar", "--cmd=sleep", "--cmd=1000"]).current_dir(example.root());
     execute(&mut build).exits(0);
     build = Command::new(build.get_program());
     build.args(["client.tar", "--cmd=sleep", "--cmd=1000", "--file=system.toml:/usr/lib/libvoidstar.so"]);
     execute(
         build
             .arg("--file=test/parallel_driver_a:/opt/antithesis/test/v1/main/parallel_driver_a")
-            .current_dir(&example.0),
+            .current_dir(example.root()),
     )
     .exits(0);
     let compose = r#"
@@ -371,7 +360,7 @@ volumes: {shared: {}}
     example.write("compose.yaml", compose);
     let run = |flags: &str, code| {
         let mut command = example.command(&format!("run --compose compose.yaml --json {flags}"));
-        crate::json(&execute(command.env("XDG_CACHE_HOME", example.0.path())).exits(code).stdout)
+        crate::json(&execute(command.env("XDG_CACHE_HOME", example.root())).exits(code).stdout)
     };
     example.write("kills", &timed_episodes("set faults kill", &["crash-node"; 4]));
     let summary = run("--schedule kills --failover 200ms --time 1s", 0);
@@ -444,7 +433,7 @@ fn the_rust_sdk_reports_across_restarts_and_over_a_night() {
             .current_dir(format!("{ROOT}/tests/cases/rust-sdk")),
     )
     .exits(0);
-    fs::copy(format!("{target}/debug/sdk-node"), example.0.path().join("node")).unwrap();
+    fs::copy(format!("{target}/debug/sdk-node"), example.path("node")).unwrap();
 
     example.write("kill", KILL);
     let summary = example.json("run --system system.toml --schedule kill --set strict=true", 10);
@@ -461,7 +450,7 @@ fn the_rust_sdk_reports_across_restarts_and_over_a_night() {
                     [[profile]]\nname = 'kills'\nargs = ['--schedule=kill']\n";
     fixture.write("config.toml", profiles);
     fixture.write("kill", KILL);
-    let nightly = format!("nightly --system {}/system.toml", example.0.path().display());
+    let nightly = format!("nightly --system {}/system.toml", example.root().display());
     let line = format!("{nightly} --config config.toml --budget 1h --run-time 1s --jobs 1");
     terminate(fixture.start(&line, |log| log.contains("calm: passed") && log.contains("kills: passed")));
     let night = fixture.run(&format!("{nightly} --resume --budget 1s")).exits(0);

@@ -35,8 +35,8 @@ fn a_job_that_is_acknowledged_early_is_lost_with_its_worker() {
     assert!(["never ran", "worker1", "kill"].iter().all(|word| sentence.contains(word)), "{sentence}");
 
     // The verdict needs neither the system nor the files of its nodes.
-    std::fs::remove_dir_all(example.0.path().join("ordeal-runs/latest/nodes")).unwrap();
-    std::fs::remove_file(example.0.path().join("node.py")).unwrap();
+    std::fs::remove_dir_all(example.path("ordeal-runs/latest/nodes")).unwrap();
+    std::fs::remove_file(example.path("node.py")).unwrap();
     assert_eq!(example.json("check latest", 10)["counterexample"], summary["anomalies"][0]["operations"]);
     example.run("report latest").exits(0);
 }

@@ -34,7 +34,7 @@ fn server(workload: &str) -> Option<Example> {
     if !require(&[Need::KernelNetwork, Need::Program("python3")]) {
         return None;
     }
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     example.write("forgetful.py", include_str!("../../cases/forgetful.py"));
     example.write("system.toml", &SYSTEM.replace("WORKLOAD", workload));
     Some(example)

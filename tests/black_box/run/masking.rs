@@ -63,9 +63,9 @@ secrets:
 fn run(project: &Project, user: &str, script: &str) -> CommandOutput {
     test_support::cluster_slots(1);
     let mut command = Command::new("sh");
-    let path = format!("{}:{}", project.0.path().display(), std::env::var("PATH").unwrap());
-    command.env_clear().env("PATH", path).env("HOME", project.0.path().join(user));
-    let output = execute(command.args(["-c", &format!("umask 022; {script}")]).current_dir(&project.0));
+    let path = format!("{}:{}", project.root().display(), std::env::var("PATH").unwrap());
+    command.env_clear().env("PATH", path).env("HOME", project.path(user));
+    let output = execute(command.args(["-c", &format!("umask 022; {script}")]).current_dir(project.root()));
     let printed = format!("{}{}", output.stdout, output.stderr);
     assert!(!printed.contains("planted"), "{printed}");
     output
@@ -75,7 +75,7 @@ fn run(project: &Project, user: &str, script: &str) -> CommandOutput {
 fn failing_if(project: &Project, text: &str, expected: &str) -> String {
     project.write("expected", expected);
     let sum =
-        execute(Command::new("sh").args(["-c", "cksum <expected; rm expected"]).current_dir(&project.0))
+        execute(Command::new("sh").args(["-c", "cksum <expected; rm expected"]).current_dir(project.root()))
             .stdout;
     format!(
         "#!/bin/sh\nenv\necho \"wrong total with {text}\"\n[ \"$(printf %s \"{text}\" | cksum)\" != '{}' ]\n",
@@ -89,7 +89,7 @@ fn assert_no_secret_in(project: &Project, paths: &str) {
     let script = format!(
         "ls -d {paths} >/dev/null && ! grep -raoE '.{{0,40}}(planted|cGxhbnRl|BsYW50ZW|wbGFudGVk).{{0,20}}' {paths}"
     );
-    execute(Command::new("sh").args(["-c", &script]).current_dir(&project.0)).exits(0);
+    execute(Command::new("sh").args(["-c", &script]).current_dir(project.root())).exits(0);
 }
 
 fn leaky_system() -> Option<Project> {

@@ -23,7 +23,7 @@ fn run_under(example: &Example, restriction: &str, line: &str) -> CommandOutput 
     let mut command = Command::new("unshare");
     command.args(["-rm", "sh", "-ec", &format!("{restriction} \"$0\" {line}"), ORDEAL]);
     command.env("CASES", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases")).env_remove("ORDEAL_STORE");
-    execute(command.current_dir(&example.0))
+    execute(command.current_dir(example.root()))
 }
 
 #[test]

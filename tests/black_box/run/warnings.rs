@@ -52,7 +52,7 @@ pub(crate) fn system(keys: &str, definitions: &str) -> Option<Example> {
     if !require(&[Need::KernelNetwork, Need::Program("python3")]) {
         return None;
     }
-    let example = Example(tempfile::tempdir().unwrap());
+    let example = Example::empty();
     example.write("system.toml", &format!("{SYSTEM}{keys}"));
     example.write("server.py", SERVER);
     example.write(

@@ -1,49 +1,23 @@
 //! The general workloads, the consistency models that they are checked against, and the user's own workloads.
 
-use std::fs;
-
-use serde_json::Value;
-use tempfile::TempDir;
-
 use crate::support::example::{Example, timed_episodes, until_completed};
-use crate::{CommandOutput, execute, json, ordeal};
+use crate::{execute, json, ordeal};
 
-/// A directory with a copy of the ticket service, which also holds the runs.
-struct Fixture(TempDir);
-
-impl Fixture {
-    fn new() -> Fixture {
-        Fixture(Example::copy_of("examples/tickets").0)
-    }
-
-    fn run(&self, line: &str) -> CommandOutput {
-        execute(ordeal(line.split(' ')).current_dir(self.0.path()))
-    }
-
-    #[track_caller]
-    fn json(&self, line: &str, code: i32) -> Value {
-        json(&self.run(&format!("{line} --json")).exits(code).stdout)
-    }
-
-    fn write(&self, file: &str, text: &str) {
-        fs::write(self.0.path().join(file), text).expect(file);
-    }
-
-    fn latest(&self, file: &str) -> String {
-        fs::read_to_string(self.0.path().join("ordeal-runs/latest").join(file)).expect(file)
-    }
+/// Returns a directory with a copy of the ticket service, which also holds the runs.
+fn tickets() -> Example {
+    Example::copy_of("examples/tickets")
 }
 
 #[test]
 #[ignore = "long"]
 fn every_workload_is_valid_on_the_store_and_keeps_its_name() {
-    let fixture = Fixture::new();
+    let example = tickets();
     for name in ["set", "log", "queue", "counter", "ids", "lock", "watch", "listing", "rw-register"] {
-        let summary = fixture.json(&format!("run --workload {name} --faults kill --time 1s --seed 1"), 0);
+        let summary = example.json(&format!("run --workload {name} --faults kill --time 1s --seed 1"), 0);
         assert_eq!(summary["settings"]["workload"], name);
-        assert_eq!(fixture.json("check latest", 0)["verdict"], "valid");
+        assert_eq!(example.json("check latest", 0)["verdict"], "valid");
         assert_eq!(
-            fixture.json("run --schedule ordeal-runs/latest/schedule --dry-run", 0)["settings"]["workload"],
+            example.json("run --schedule ordeal-runs/latest/schedule --dry-run", 0)["settings"]["workload"],
             name
         );
     }
@@ -51,15 +25,15 @@ fn every_workload_is_valid_on_the_store_and_keeps_its_name() {
 
 #[test]
 fn the_default_mix_uses_the_whole_api_and_reads_every_node() {
-    let fixture = Fixture::new();
+    let example = tickets();
     // The count is that of `mixed`. Each of the other parts gets about a tenth as many.
-    fixture.write("calm", &until_completed(500));
-    let summary = fixture.json("run --schedule calm --audit --nodes 3 --time 3s --seed 1", 0);
+    example.write("calm", &until_completed(500));
+    let summary = example.json("run --schedule calm --audit --nodes 3 --time 3s --seed 1", 0);
     for part in ["mixed", "listing", "watch"] {
         assert!(summary["workload"]["result"]["completed"][part].as_u64() > Some(10), "{summary}");
     }
     assert_eq!(summary["warnings"], serde_json::json!([]));
-    let history = fixture.latest("history.jsonl");
+    let history = example.read("ordeal-runs/latest/history.jsonl");
     assert!(["delete", "once0", "large0"].iter().all(|word| history.contains(word)));
     assert!(history.lines().all(|line| line.len() < 5_000), "large values are recorded as tokens");
 }
@@ -67,27 +41,27 @@ fn the_default_mix_uses_the_whole_api_and_reads_every_node() {
 #[test]
 #[ignore = "long"]
 fn durable_permits_stale_reads_but_no_loss() {
-    let fixture = Fixture::new();
-    fixture.write("cuts", &timed_episodes("set faults partition\nset time 1s", &["depose-leader"; 2]));
+    let example = tickets();
+    example.write("cuts", &timed_episodes("set faults partition\nset time 1s", &["depose-leader"; 2]));
     let stale =
-        fixture.json("run --read-level stale --schedule cuts --seed 4 --consistency-models durable", 0);
+        example.json("run --read-level stale --schedule cuts --seed 4 --consistency-models durable", 0);
     assert!(stale["workload"]["result"]["permitted"]["stale read"].as_u64() > Some(0), "{stale}");
-    fixture.run("check latest").exits(0);
-    fixture.run("check latest -c linearizable").exits(10);
-    fixture.write("power", &timed_episodes("set faults power\nset time 1s", &["restart-all"; 3]));
+    example.run("check latest").exits(0);
+    example.run("check latest -c linearizable").exits(10);
+    example.write("power", &timed_episodes("set faults power\nset time 1s", &["restart-all"; 3]));
     for workload in ["mixed", "set"] {
         let line = format!(
             "run --schedule power --node-arg=--sync=never --workload {workload} --consistency-models durable"
         );
-        let lost = fixture.json(&format!("{line} --seed 1 --node-arg=--snapshot-entries=100000"), 10);
+        let lost = example.json(&format!("{line} --seed 1 --node-arg=--snapshot-entries=100000"), 10);
         assert!(lost["anomalies"][0]["operations"][0].is_u64(), "{lost}");
-        assert!(fixture.run("show latest --failing").exits(0).stdout.contains('▶'));
+        assert!(example.run("show latest --failing").exits(0).stdout.contains('▶'));
     }
 }
 
 #[test]
 fn a_consistency_model_that_does_not_fit_the_workload_is_refused() {
-    let fixture = Fixture::new();
+    let example = tickets();
     for flags in [
         "lock --consistency-models durable",
         "set --consistency-models serializable",
@@ -95,12 +69,12 @@ fn a_consistency_model_that_does_not_fit_the_workload_is_refused() {
         "list-append --consistency-models regular",
         "register --consistency-models regular,sequential",
     ] {
-        fixture
+        example
             .run(&format!("run --dry-run --workload {flags}"))
             .exits(2)
             .reports_error("--consistency-models");
     }
-    fixture.run("run --dry-run --workload sets").exits(2).reports_error("sets");
+    example.run("run --dry-run --workload sets").exits(2).reports_error("sets");
 }
 
 #[test]
@@ -124,13 +98,13 @@ fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
             "the checker names",
         ),
     ] {
-        let fixture = Fixture::new();
-        fixture.write(file, &script);
+        let example = tickets();
+        example.write(file, &script);
         let summary =
-            fixture.json("run --system system.toml --faults none --nodes 1 --time 2s --check-time 3s", 13);
+            example.json("run --system system.toml --faults none --nodes 1 --time 2s --check-time 3s", 13);
         assert!(summary["findings"].to_string().contains(expected), "{summary}");
         assert_eq!(summary["verdict"], "not_judged", "{summary}");
-        assert!(fixture.latest("history.jsonl").lines().count() > 5);
+        assert!(example.read("ordeal-runs/latest/history.jsonl").lines().count() > 5);
     }
 }
 
@@ -142,9 +116,9 @@ fn an_integer_beyond_64_bits_ends_a_run_and_is_never_rounded() {
     let generator = "import json, sys\nfor line in sys.stdin:\n  \
         if 'next' in line: print(json.dumps({'f': 'take', 'key': 2**65 + 1}), flush=True)\n";
     for (file, script) in [("ticket_client.py", client), ("generator.py", generator)] {
-        let fixture = Fixture::new();
-        fixture.write(file, script);
-        let output = fixture.run("run --system system.toml --faults none --nodes 1 --time 1s").exits(13);
+        let example = tickets();
+        example.write(file, script);
+        let output = example.run("run --system system.toml --faults none --nodes 1 --time 1s").exits(13);
         let printed = output.stdout + &output.stderr;
         assert!(printed.contains("cannot record 36893488147419103233"), "{file}: {printed}");
     }
@@ -178,18 +152,18 @@ mod slow {
     #[test]
     #[ignore = "long"]
     fn a_python_generator_and_checker_find_an_injected_bug() {
-        let fixture = Fixture::new();
-        fixture.run("system check system.toml").exits(0);
+        let example = tickets();
+        example.run("system check system.toml").exits(0);
         let run = "run --system system.toml --faults partition --time 5s --seed 1";
-        fixture.json(run, 0);
-        let summary = fixture.json(&format!("{run} --set fallback=on"), 10);
+        example.json(run, 0);
+        let summary = example.json(&format!("{run} --set fallback=on"), 10);
         assert_eq!(summary["anomalies"][0]["operations"].as_array().map(Vec::len), Some(2), "{summary}");
-        assert!(fixture.latest("report.html").contains("handed out twice"));
-        fixture.run("check latest").exits(10);
-        fixture.run("replay latest --times 1").exits(10);
-        fixture.run("shrink latest --budget 12s").exits(0);
-        assert!(fixture.latest("shrunk").contains("set workload tickets"));
+        assert!(example.read("ordeal-runs/latest/report.html").contains("handed out twice"));
+        example.run("check latest").exits(10);
+        example.run("replay latest --times 1").exits(10);
+        example.run("shrink latest --budget 12s").exits(0);
+        assert!(example.read("ordeal-runs/latest/shrunk").contains("set workload tickets"));
         let night = "nightly --system system.toml --set fallback=on --profile network --budget 2m --run-time 5s --fail-fast";
-        assert_eq!(fixture.json(night, 10)["groups"][0]["code"], 10);
+        assert_eq!(example.json(night, 10)["groups"][0]["code"], 10);
     }
 }

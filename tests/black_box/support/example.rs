@@ -1,11 +1,12 @@
-//! A directory with the files of `ordeal system init`, in which commands run, and the ways to let a run reach its goal.
+//! The temporary directory in which a test runs its commands, and the ways to let a run reach its goal.
 //!
 //! `--time` is real time, so a busy machine does less in it. A test that asserts on how much a run has done names that
 //! goal instead: episodes with [`timed_episodes`], operations with [`until_completed`], and anything that a command
 //! can see with [`script_until`]. A fault that needs earlier operations waits for them with `on answer`.
 
-use std::fs;
-use std::path::Path;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
@@ -44,26 +45,38 @@ pub(crate) fn script_until(seconds: u32, goal: &str) -> String {
     format!("#!/bin/sh -e\ncd ../../..\nsleep {seconds}\nuntil {goal}; do sleep 0.1; done\n")
 }
 
-/// A directory that holds the example system.
+/// A temporary working directory, with the files of an example or of the test itself.
 pub(crate) struct Example(pub(crate) TempDir);
 
 impl Example {
+    pub(crate) fn empty() -> Example {
+        Example(tempfile::tempdir().expect("a directory"))
+    }
+
+    /// Returns a directory with the files of `ordeal system init`.
     pub(crate) fn new() -> Example {
-        let example = Example(tempfile::tempdir().expect("a directory"));
+        let example = Example::empty();
         example.run("system init .").exits(0);
         example
     }
 
     /// Returns a copy of the files in a directory of the repository.
     pub(crate) fn copy_of(source: &str) -> Example {
-        let dir = tempfile::tempdir().expect("a directory");
+        let example = Example::empty();
         for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(source)).expect(source).flatten()
         {
             if entry.path().is_file() {
-                fs::copy(entry.path(), dir.path().join(entry.file_name())).expect("a copy");
+                fs::copy(entry.path(), example.path(entry.file_name())).expect("a copy");
             }
         }
-        Example(dir)
+        example
+    }
+
+    /// Returns the contents of an archive of the repository.
+    pub(crate) fn unpacked(archive: &str) -> Example {
+        let example = Example::empty();
+        example.unpack(archive, ".");
+        example
     }
 
     /// Skips the test unless the machine can run `system`. If it can, `ordeal doctor` must agree.
@@ -87,13 +100,20 @@ impl Example {
 
     /// Returns an empty directory, unless the machine cannot mount a simulated disk or fails the shell command `probe`.
     pub(crate) fn with_simulated_disk(probe: &str) -> Option<Example> {
-        require(&[Need::SimulatedDisks, Need::Command(probe)])
-            .then(|| Example(tempfile::tempdir().expect("a directory")))
+        require(&[Need::SimulatedDisks, Need::Command(probe)]).then(Example::empty)
+    }
+
+    pub(crate) fn root(&self) -> &Path {
+        self.0.path()
+    }
+
+    pub(crate) fn path(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.root().join(name)
     }
 
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = ordeal(line.split(' '));
-        command.current_dir(self.0.path()).env("TMPDIR", self.0.path());
+        command.current_dir(self.root()).env("TMPDIR", self.root());
         command
     }
 
@@ -109,11 +129,27 @@ impl Example {
     }
 
     pub(crate) fn read(&self, file: &str) -> String {
-        fs::read_to_string(self.0.path().join(file)).expect(file)
+        fs::read_to_string(self.path(file)).expect(file)
     }
 
+    /// Writes a file, and creates the directories that lead to it.
     pub(crate) fn write(&self, file: &str, text: &str) {
-        fs::write(self.0.path().join(file), text).expect(file);
+        let path = self.path(file);
+        fs::create_dir_all(path.parent().expect(file)).expect(file);
+        fs::write(path, text).expect(file);
+    }
+
+    /// Writes an executable file.
+    pub(crate) fn write_program(&self, file: &str, text: &str) {
+        self.write(file, text);
+        fs::set_permissions(self.path(file), Permissions::from_mode(0o755)).expect(file);
+    }
+
+    /// Unpacks an archive of the repository into the directory `dir`, which it creates.
+    pub(crate) fn unpack(&self, archive: &str, dir: &str) {
+        fs::create_dir_all(self.path(dir)).expect(dir);
+        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(archive);
+        execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(self.path(dir))).exits(0);
     }
 
     /// Runs a command with `--json`, and returns its result.
@@ -125,6 +161,6 @@ impl Example {
     pub(crate) fn edit(&self, file: &str, from: &str, to: &str) {
         let text = self.read(file);
         assert!(text.contains(from), "{file} lacks {from}");
-        fs::write(self.0.path().join(file), text.replacen(from, to, 1)).expect(file);
+        self.write(file, &text.replacen(from, to, 1));
     }
 }

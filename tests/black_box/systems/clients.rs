@@ -162,7 +162,7 @@ fn a_torn_history_of_any_workload_still_has_a_report() {
         let text = example.read(&path);
         example.write(&path, &text[..text.len() - 9]);
     }
-    std::fs::remove_file(example.0.path().join("ordeal-runs/latest/verdict.json")).unwrap();
+    std::fs::remove_file(example.path("ordeal-runs/latest/verdict.json")).unwrap();
     example.run("report latest").exits(0);
 }
 

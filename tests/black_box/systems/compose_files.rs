@@ -2,40 +2,39 @@
 //!
 //! No test has Docker on its `PATH`. Scripts stand in for it, and `.ci/slow compose` uses the real Docker Compose.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::fs;
+use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use super::containers::{Project, User};
+use crate::support::example::Example;
 use crate::{CommandOutput, execute, json, ordeal};
 
 const ONE_SERVICE: &str = "services: {db: {image: store}}";
 
 /// A directory with the project `shop`, and with `bin`, which is the whole `PATH`.
-struct Shop(tempfile::TempDir);
+struct Shop {
+    dir: Example,
+}
 
 impl Shop {
     fn with(files: &[(&str, &str)]) -> Shop {
-        let shop = Shop(tempfile::tempdir().unwrap());
+        let shop = Shop { dir: Example::empty() };
         for (name, text) in files {
-            let path = shop.0.path().join("shop").join(name);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
+            shop.dir.write(&format!("shop/{name}"), text);
         }
-        fs::create_dir(shop.0.path().join("bin")).unwrap();
+        fs::create_dir(shop.dir.path("bin")).unwrap();
         shop
     }
 
     fn install(&self, program: &str, script: &str) {
-        let path = self.0.path().join("bin").join(program);
-        fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
-        fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+        self.dir.write_program(&format!("bin/{program}"), &format!("#!/bin/sh\n{script}\n"));
     }
 
     fn command(&self, line: &str) -> Command {
         let mut command = ordeal(line.split(' '));
-        command.env_clear().env("PATH", self.0.path().join("bin")).env("HOME", self.0.path());
-        command.current_dir(&self.0);
+        command.env_clear().env("PATH", self.dir.path("bin")).env("HOME", self.dir.root());
+        command.current_dir(self.dir.root());
         command
     }
 
@@ -120,7 +119,7 @@ fn a_project_has_the_files_that_docker_would_use() {
         ("staging/.env", "MEMBERS=3"),
         ("four.env", "MEMBERS=4"),
     ]);
-    symlink("../base.yaml", shop.0.path().join("shop/staging/compose.yaml")).unwrap();
+    symlink("../base.yaml", shop.dir.path("shop/staging/compose.yaml")).unwrap();
     for (name, last) in [("shop", "db-2"), ("shop/staging", "db-3"), ("shop/staging/compose.yaml", "db-3")] {
         assert!(shop.roles(name).contains(&format!("({last})\"")), "{name}: {}", shop.roles(name));
     }
@@ -159,7 +158,7 @@ fn a_built_image_comes_from_the_local_engine_or_an_archive_and_never_from_a_regi
     shop.run("run --compose shop --set web.image=docker-archive:web.tar")
         .exits(13)
         .reports_error("shop/web.tar");
-    let calls = fs::read_to_string(shop.0.path().join("calls")).unwrap();
+    let calls = fs::read_to_string(shop.dir.path("calls")).unwrap();
     assert_eq!(calls, "docker image inspect --format {{.Id}} shop-web\n");
 }
 
@@ -243,7 +242,7 @@ configs:
     {
         assert_eq!(output.stderr.matches(expected).count(), 1, "{expected}: {}", output.stderr);
     }
-    assert!(!project.0.path().join("absent").exists());
+    assert!(!project.path("absent").exists());
 }
 
 #[test]

@@ -2,13 +2,14 @@
 
 use std::fs::{self, Permissions};
 use std::net::TcpStream;
+use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use tempfile::TempDir;
 use test_support::{Need, require};
 
+use crate::support::example::Example;
 use crate::{ChildGuard, CommandOutput, ORDEAL, execute, json, wait_until};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/compose");
@@ -20,7 +21,15 @@ pub(crate) const IMAGES: [Need<'_>; 4] =
 const REGISTRY: [Need<'_>; 2] = [Need::Program("docker-registry"), Need::Program("skopeo")];
 
 /// A directory that any user can write, with a copy of the binary.
-pub(crate) struct Project(pub(crate) TempDir);
+pub(crate) struct Project(Example);
+
+impl Deref for Project {
+    type Target = Example;
+
+    fn deref(&self) -> &Example {
+        &self.0
+    }
+}
 
 /// How a test that runs as root gives up its privileges.
 #[derive(Clone, Copy)]
@@ -37,24 +46,16 @@ impl Project {
 
     pub(crate) fn without_images(needs: &[Need<'_>]) -> Option<Project> {
         require(needs).then(|| {
-            let project = Project(tempfile::tempdir().unwrap());
-            fs::copy(ORDEAL, project.0.path().join("ordeal")).unwrap();
-            fs::set_permissions(&project.0, Permissions::from_mode(0o777)).unwrap();
+            let project = Project(Example::empty());
+            fs::copy(ORDEAL, project.path("ordeal")).unwrap();
+            fs::set_permissions(project.root(), Permissions::from_mode(0o777)).unwrap();
             project
         })
     }
 
-    pub(crate) fn write(&self, file: &str, text: &str) {
-        fs::write(self.0.path().join(file), text).unwrap();
-    }
-
-    pub(crate) fn read(&self, file: &str) -> String {
-        fs::read_to_string(self.0.path().join(file)).expect(file)
-    }
-
     /// Runs a shell command, in which `$EXAMPLES` is the directory of the examples.
     pub(crate) fn shell(&self, script: &str) {
-        execute(Command::new("sh").args(["-ec", script]).env("EXAMPLES", EXAMPLES).current_dir(&self.0))
+        execute(Command::new("sh").args(["-ec", script]).env("EXAMPLES", EXAMPLES).current_dir(self.root()))
             .exits(0);
     }
 
@@ -64,9 +65,13 @@ impl Project {
             User::Ordinary => ("setpriv --reuid 65534 --regid 65534 --clear-groups", "ordinary"),
             User::OneId => ("unshare --map-user=1000 --map-group=1000", "one-id"),
         };
-        let home = self.0.path().join(home);
+        let home = self.path(home);
         let mut command = Command::new("env");
-        command.args(prefix.split_whitespace()).arg("./ordeal").args(line.split(' ')).current_dir(&self.0);
+        command
+            .args(prefix.split_whitespace())
+            .arg("./ordeal")
+            .args(line.split(' '))
+            .current_dir(self.root());
         // Neither the caller's variables nor its Docker may reach the test.
         command
             .env_clear()
@@ -86,7 +91,7 @@ impl Project {
         let mut command = Command::new("docker-registry");
         command
             .args(["serve", "registry.yml"])
-            .current_dir(&self.0)
+            .current_dir(self.root())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         let (registry, reference) = (ChildGuard(command.spawn().unwrap()), format!("{address}/test:1"));

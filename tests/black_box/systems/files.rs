@@ -23,7 +23,7 @@ fn every_preset_starts_and_answers_its_workloads() {
 #[ignore = "long"]
 fn etcd_survives_a_power_loss_only_with_fsync() {
     let Some(example) = Example::needing("etcd") else { return };
-    fs::write(example.0.path().join("faults"), "0.5 on answer 20: power n1 for 0\n").expect("a schedule");
+    fs::write(example.path("faults"), "0.5 on answer 20: power n1 for 0\n").expect("a schedule");
     let run = "run --system etcd --nodes 1 --workload append --rate 100 --time 3s --schedule faults";
     if !require(&[Need::SimulatedDisks]) {
         return;
@@ -51,8 +51,7 @@ fn nats_keeps_its_log_through_a_kill_but_not_through_a_power_loss() {
         return;
     }
     for (fault, code) in [("kill", 0), ("power", 10)] {
-        fs::write(example.0.path().join("faults"), format!("1 on answer 20: {fault} n1 for 0\n"))
-            .expect("a schedule");
+        fs::write(example.path("faults"), format!("1 on answer 20: {fault} n1 for 0\n")).expect("a schedule");
         example.run("run --system nats --nodes 1 --time 2s --schedule faults").exits(code);
     }
 }
@@ -209,7 +208,7 @@ fn a_failed_start_shows_its_cause_and_log_and_leaves_no_process() {
             .stderr_has(cause)
             .stderr_has(log)
             .stderr_has("hint: ");
-        assert_eq!(processes_of(example.0.path()), []);
+        assert_eq!(processes_of(example.root()), []);
     }
 }
 
@@ -226,8 +225,7 @@ fn a_crash_pattern_fails_the_run() {
 #[test]
 fn packets_are_corrupted_only_if_the_file_allows_it() {
     let Some(example) = Example::needing("system.toml") else { return };
-    fs::write(example.0.path().join("faults"), "0.1 packets along n1 n2 corrupt=50% for 0.8\n")
-        .expect("a schedule");
+    fs::write(example.path("faults"), "0.1 packets along n1 n2 corrupt=50% for 0.8\n").expect("a schedule");
     let run = "run --system . --nodes 2 --clients 2 --time 1s --schedule faults";
     if !require(&[Need::PacketFaults]) {
         return;
@@ -253,7 +251,7 @@ fn one_operation_goes_through_the_client_process() {
 
     example.run("cluster kill n1").exits(0);
     assert_eq!(crate::json(&send("read k --json").exits(1).stdout)["outcome"], "fail");
-    fs::write(example.0.path().join("client.py"), "input(); import absent_module").unwrap();
+    fs::write(example.path("client.py"), "input(); import absent_module").unwrap();
     send("read k").exits(11).stderr_has("absent_module");
     example.run("cluster down").exits(0);
 }
@@ -266,9 +264,7 @@ fn a_preset_runs_an_old_release_or_names_the_one_that_it_needs() {
         [ "$1" != --version ] || exec echo "Redis server v=${0##*-} sha=00000000:0"
         ! grep shutdown-timeout "$1" && PATH=$PATH:/usr/sbin exec redis-server "$@""#;
     for name in ["redis-5.0.7", "redis-6.0.16"] {
-        let path = example.0.path().join(name);
-        fs::write(&path, old).unwrap();
-        fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+        example.write_program(name, old);
     }
     let check = |bin: &str| example.run(&format!("system check redis --workload register --set bin=./{bin}"));
     check("redis-5.0.7").exits(13).reports_error("needs release 6.0 or later");
@@ -290,7 +286,7 @@ fn faults_reach_a_daemonized_child() {
     wait_until("the cluster is up", || example.run("cluster status").code == Some(0));
     let stopped = || -> Vec<bool> {
         let status = |(pid, _)| fs::read_to_string(format!("/proc/{pid}/status")).ok();
-        let servers = processes_of(&example.0.path().join("server.py")).into_iter();
+        let servers = processes_of(&example.path("server.py")).into_iter();
         servers.filter_map(status).map(|status| status.contains("State:\tT")).collect()
     };
     for (action, expected) in [("pause", &[true; 2][..]), ("resume", &[false; 2]), ("kill", &[])] {
@@ -326,8 +322,8 @@ fn settings_are_drawn_by_the_seed_unless_they_are_pinned() {
 #[test]
 fn a_file_needs_no_shell_for_lists_probes_or_paths() {
     let Some(example) = Example::needing("system.toml") else { return };
-    fs::create_dir(example.0.path().join("bin")).unwrap();
-    std::os::unix::fs::symlink("/bin/true", example.0.path().join("bin/only-here")).unwrap();
+    fs::create_dir(example.path("bin")).unwrap();
+    std::os::unix::fs::symlink("/bin/true", example.path("bin/only-here")).unwrap();
     example.write(
         "setup.py",
         "import subprocess, sys\nsubprocess.run(['only-here'], check=True)\nopen('args', 'w').write(repr(sys.argv[1:]))\n",

@@ -21,11 +21,7 @@ process = [{ command = ["sh", "-c", "mkdir started && exec sleep 600; sleep 0.2;
 
 fn shop(example: Example) -> Example {
     example.write("system.toml", SYSTEM);
-    let commands = example.0.path().join("commands");
-    std::fs::create_dir(&commands).unwrap();
-    let driver = commands.join("parallel_driver_idle.sh");
-    std::fs::write(&driver, "#!/bin/sh\nsleep 0.05\n").unwrap();
-    std::fs::set_permissions(driver, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    example.write_program("commands/parallel_driver_idle.sh", "#!/bin/sh\nsleep 0.05\n");
     example
 }
 

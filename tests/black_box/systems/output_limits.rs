@@ -9,7 +9,7 @@ fn a_clients_log_is_rotated() {
     let Some(example) = Example::needing("system.toml") else { return };
     example.write("client.py", &format!("{FLOOD}{}", example.read("client.py")));
     example.run("run --system system.toml --nodes 1 --clients 1 --faults none --time 1s").exits(0);
-    let size = |name| example.0.path().join("ordeal-runs/latest/nodes").join(name).metadata().unwrap().len();
+    let size = |name| example.path("ordeal-runs/latest/nodes").join(name).metadata().unwrap().len();
     assert!((8 << 20..17 << 20).contains(&(size("client.log") + size("client.log.old"))));
 }
 

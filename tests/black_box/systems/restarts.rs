@@ -1,8 +1,5 @@
 //! A worker without ports that exits until its database is up, and relies on being started again.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
-
 use test_support::{Need, require};
 
 use crate::support::example::Example;
@@ -29,13 +26,13 @@ const RUN: &str = "run --system system.toml --faults none --time 60s";
 /// Returns a directory with the system, and with one command that runs there.
 fn queue(name: &str, script: &str) -> Option<Example> {
     require(&[Need::KernelNetwork]).then(|| {
-        let example = Example(tempfile::tempdir().unwrap());
+        let example = Example::empty();
         example.write("system.toml", SYSTEM);
         example.write("worker.sh", WORKER);
-        let path = example.0.path().join("test").join(name);
-        fs::create_dir(path.parent().unwrap()).unwrap();
-        fs::write(&path, format!("#!/bin/sh -e\ncd \"${{0%/*}}/..\"\n{script}\n")).unwrap();
-        fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+        example.write_program(
+            &format!("test/{name}"),
+            &format!("#!/bin/sh -e\ncd \"${{0%/*}}/..\"\n{script}\n"),
+        );
         example
     })
 }

@@ -40,7 +40,7 @@ fn a_local_cluster_is_unsealed_after_every_kind_of_start() {
     let cluster = Cluster::up(project, User::Ordinary, "--system sealed.toml");
     let serves = || cluster.run("exec n1 -- sh ../../../use.sh").stdout == "used";
     assert!(serves());
-    let values = cluster.0.0.path().join("ordeal-cluster/captured.json");
+    let values = cluster.0.path("ordeal-cluster/captured.json");
     assert_eq!(values.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 
     cluster.run("fault kill n1").exits(0);
