@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Instant;
+use std::vec::IntoIter;
 
 use reference::{Defect, Harm, Truth};
 
@@ -12,9 +13,6 @@ use super::draw::Draw;
 use super::run::{Run, concurrently, is_supported, seeds};
 
 const SEEDS_DEFAULT: Range<u64> = 0..6;
-/// The share of the sound draws that must exit with 0, and how many it takes to measure that.
-const PASSING_PERCENT_MIN: usize = 95;
-const SOUND_DRAWS_MIN: usize = 60;
 
 struct Trial {
     draw: Draw,
@@ -28,18 +26,23 @@ fn exit_codes_agree_with_the_truth() {
     if !is_supported() {
         return;
     }
-    let trials = concurrently(seeds(SEEDS_DEFAULT), Trial::run);
+    compare_draws(seeds(SEEDS_DEFAULT));
+}
+
+/// Runs the draws, and asserts that each agrees with the truth.
+fn compare_draws(seeds: IntoIter<u64>) -> Vec<Trial> {
+    let trials = concurrently(seeds, Trial::run);
     print_totals(&trials);
 
     let disagreements = trials.iter().filter(|trial| trial.disagreement().is_some()).count();
-    let sound = trials.iter().filter(|trial| trial.is_sound()).count();
-    let passed = trials.iter().filter(|trial| trial.is_sound() && trial.code == Some(0)).count();
-    println!("{passed} of {sound} draws without a defect or a blinding quirk exited with 0");
     println!("{disagreements} of {} draws disagree with the truth", trials.len());
     assert_eq!(disagreements, 0);
-    if sound >= SOUND_DRAWS_MIN {
-        assert!(100 * passed >= PASSING_PERCENT_MIN * sound, "too few sound draws exited with 0");
+    // A single seed repeats a draw, which need not have a defect.
+    if trials.len() > 1 {
+        let is_exposed = trials.iter().any(|trial| trial.broken_promise().is_some());
+        assert!(is_exposed, "no draw exposed its clients, so none could show a false pass");
     }
+    trials
 }
 
 impl Trial {
@@ -62,7 +65,7 @@ impl Trial {
         if let Some(reason) = trial.disagreement() {
             text += &format!("\n  DISAGREES: {reason}\n  truth: {:?}", trial.truth.exposures);
         }
-        if trial.disagreement().is_some() || (trial.is_sound() && code != Some(0)) {
+        if trial.disagreement().is_some() || (trial.draw.is_sound() && code != Some(0)) {
             text += &format!("\n  kept: {}\n  repeat: {}", run.keep().display(), repeat_command(seed));
         }
         println!("{text}");
@@ -94,11 +97,6 @@ impl Trial {
         harms.find(|harm| self.draw.promises(harm.breaks()))
     }
 
-    /// Whether nothing stands in the way of a pass.
-    fn is_sound(&self) -> bool {
-        self.draw.defect.is_none() && !self.draw.quirks.iter().any(|quirk| quirk.is_blinding())
-    }
-
     fn code_name(&self) -> String {
         self.code.map_or_else(|| "none".to_owned(), |code| code.to_string())
     }
@@ -110,7 +108,7 @@ fn print_totals(trials: &[Trial]) {
     let mut exposed = BTreeSet::new();
     for trial in trials {
         let class = match trial.draw.defect {
-            None if trial.is_sound() => "no defect",
+            None if trial.draw.is_sound() => "no defect",
             None => "no defect, but a blinding quirk",
             Some(defect) if trial.broken_promise().is_some() => {
                 exposed.insert(defect);
@@ -132,7 +130,33 @@ fn print_totals(trials: &[Trial]) {
 
 fn repeat_command(seed: u64) -> String {
     format!(
-        "ORDEAL_REFERENCE_SEEDS={seed}..{} cargo test --test black_box -- --ignored --nocapture reference::agreement::",
+        "ORDEAL_REFERENCE_SEEDS={seed}..{} cargo test --test black_box -- --ignored --nocapture agreement::exit_codes",
         seed + 1
     )
+}
+
+mod slow {
+    use super::*;
+
+    const SEEDS_DEFAULT: Range<u64> = 0..300;
+    /// The share of the sound draws that must exit with 0, and how many it takes to measure that.
+    const PASSING_PERCENT_MIN: usize = 95;
+    const SOUND_DRAWS_MIN: usize = 60;
+
+    #[test]
+    #[ignore = "long"]
+    fn many_draws_agree_with_the_truth_and_nearly_all_sound_ones_pass() {
+        if !is_supported() {
+            return;
+        }
+        let seeds = seeds(SEEDS_DEFAULT);
+        let sound = seeds.clone().filter(|seed| Draw::new(*seed).is_sound()).count();
+        println!("{sound} draws have neither a defect nor a blinding quirk");
+        assert!(sound >= SOUND_DRAWS_MIN, "the rate of passes needs {SOUND_DRAWS_MIN} such draws");
+
+        let trials = compare_draws(seeds);
+        let passed = trials.iter().filter(|trial| trial.draw.is_sound() && trial.code == Some(0)).count();
+        println!("{passed} of {sound} draws without a defect or a blinding quirk exited with 0");
+        assert!(100 * passed >= PASSING_PERCENT_MIN * sound, "too few sound draws exited with 0");
+    }
 }

@@ -78,6 +78,11 @@ impl Draw {
             || matches!(self.promise, Some("linearizable" | "strict-serializable"))
     }
 
+    /// Whether nothing stands in the way of a pass.
+    pub(super) fn is_sound(&self) -> bool {
+        self.defect.is_none() && !self.quirks.iter().any(|quirk| quirk.is_blinding())
+    }
+
     /// Returns the flags of `ordeal run`, apart from the system and the schedule.
     pub(super) fn flags(&self) -> Vec<String> {
         let mut flags = vec![format!("--seed={}", self.seed), format!("--workload={}", self.workload)];

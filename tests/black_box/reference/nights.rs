@@ -1,28 +1,43 @@
 //! A night reports every defect that any of its runs has met, and accepting one defect accepts no other.
 //!
-//! Each seed draws two defects that break different promises. A first night has only one, and all of its findings are
+//! Each case has two defects that break different promises. A first night has only one, and all of its findings are
 //! accepted. The second night has both.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use rand::SeedableRng;
-use rand_pcg::Pcg64Mcg;
 use reference::{Defect, Promise, Truth};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::draw::{kind_for, pick};
-use super::run::{concurrently, is_supported, seeds};
+use super::run::{concurrently, is_supported};
 use crate::{ChildGuard, json, ordeal};
 
-const SEEDS_DEFAULT: Range<u64> = 0..2;
-/// Every defect that is drawn can harm this workload.
+/// Every defect of these tests can harm this workload.
 const WORKLOAD: &str = "append";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Exposes the defects of a restart on any machine. The first kill comes long enough before the end for the truth to count
+/// a crash, and the second waits until there are writes to replay.
+const RESTARTS: &str = "set time 3s\n0.2 kill all for 0.2\n1 on answer 50: kill all for 0.2\n";
+
+/// The settings that two nights share.
+struct Case<'a> {
+    seed: u64,
+    accepted: Defect,
+    other: Defect,
+    /// The flags of the night, which decide how long it lasts.
+    flags: &'a str,
+    /// Returns the arguments of the profile for a night with these defects, as the items of a TOML array.
+    profile: fn(&[Defect]) -> String,
+}
+
+struct Nights {
+    dir: TempDir,
+    first: Night,
+    second: Night,
+    summary: String,
+}
 
 struct Night {
     report: Value,
@@ -36,79 +51,68 @@ fn a_night_fails_for_each_defect_that_it_meets_and_does_not_accept() {
     if !is_supported() {
         return;
     }
-    let errors = concurrently(seeds(SEEDS_DEFAULT), |seed| try_seed(seed).err());
-    assert_eq!(Vec::from_iter(errors.into_iter().flatten()), [""; 0]);
+    let pairs =
+        [[Defect::LogsFatalError, Defect::ReplaysTwice], [Defect::ReplaysTwice, Defect::LogsFatalError]];
+    let results = concurrently(pairs.into_iter(), |[accepted, other]| {
+        // The first finding ends a night, so only one that misses its defect uses up this budget.
+        let flags = "--budget=5m --run-time=3s";
+        let nights =
+            Case { seed: 0, accepted, other, flags, profile: |_| "'--schedule=restarts'".to_owned() }.run();
+        let result = check_finding(&nights.first, accepted).and(check_finding(&nights.second, other));
+        result.map_err(|error| nights.keep(&error))
+    });
+    assert_eq!(results, [Ok(()), Ok(())]);
 }
 
-fn try_seed(seed: u64) -> Result<(), String> {
-    let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-    let mut candidates = Vec::from_iter(Defect::ALL.iter().copied());
-    candidates.retain(|defect| defect.workloads().contains(&WORKLOAD));
-    let accepted = pick(rng, &candidates);
-    // A defect that loses or repeats writes also shows as stale reads, so the history cannot tell two of those apart.
-    candidates.retain(|defect| check_of(defect.breaks()) != check_of(accepted.breaks()));
-    let other = pick(rng, &candidates);
-    let mut dir = TempDir::with_prefix("reference-").unwrap();
-    reference::install(dir.path());
-
-    let first = Night::run(dir.path(), seed, &[accepted], "");
-    let mut known = String::new();
-    for group in first.failing_groups() {
-        known += &format!("[[known]]\nsignature = {}\nreason = 'filed'\n", group["id"]);
+/// Requires that the night was exposed to a crash or a wrong read, and that a finding of that kind fails it.
+fn check_finding(night: &Night, defect: Defect) -> Result<(), String> {
+    if !night.is_exposed_to(defect) {
+        return Err(format!("no run exposed {}", defect.name()));
     }
-    let second = Night::run(dir.path(), seed, &[accepted, other], &known);
-    let is_exposed = |night: &Night, defect: Defect| night.broken.contains(&defect.breaks());
-    let summary = format!(
-        "seed {seed}: {} broke {:?}, exit {}; with {}, {:?}, exit {}",
-        accepted.name(),
-        first.broken,
-        first.report["exit"],
-        other.name(),
-        second.broken,
-        second.report["exit"]
-    );
-    println!("{summary}");
-    let has_findings = |night: &Night| night.failing_groups().any(tells_of_a_defect);
-    let is_other_new = is_exposed(&second, other) && !is_exposed(&first, other);
-    if (is_exposed(&first, accepted) && !has_findings(&first)) || (is_other_new && !has_findings(&second)) {
-        dir.disable_cleanup(true);
-        return Err(format!("{summary}; kept in {}", dir.path().display()));
+    let code = if defect.breaks() == Promise::Recovery { 12 } else { 10 };
+    if !night.failing_groups().any(|group| group["code"] == code && group["inconclusive"] == false) {
+        return Err(format!("no finding has the exit code {code}"));
     }
     Ok(())
 }
 
-/// Two kinds of harm can only make a night unknown: an assertion that is torn or too long, and a hang at its very end.
-fn tells_of_a_defect(group: &Value) -> bool {
-    let signature = group["signature"].as_str().unwrap();
-    let reasons = ["unreadable assertions", "had not recovered when the night ended"];
-    group["inconclusive"] == false || reasons.iter().any(|reason| signature.contains(reason))
-}
+impl Case<'_> {
+    fn run(&self) -> Nights {
+        let dir = TempDir::with_prefix("reference-").unwrap();
+        reference::install(dir.path());
+        fs::write(dir.path().join("restarts"), RESTARTS).unwrap();
 
-/// Returns the promise itself, or one for all those that the history shows.
-fn check_of(promise: Promise) -> Promise {
-    match promise {
-        Promise::Durability | Promise::Integrity => Promise::Linearizability,
-        other => other,
+        let first = self.run_night(dir.path(), &[self.accepted], "");
+        let mut known = String::new();
+        for group in first.failing_groups() {
+            known += &format!("[[known]]\nsignature = {}\nreason = 'filed'\n", group["id"]);
+        }
+        let second = self.run_night(dir.path(), &[self.accepted, self.other], &known);
+        let summary = format!(
+            "seed {}: {} broke {:?}, exit {}; with {}, {:?}, exit {}",
+            self.seed,
+            self.accepted.name(),
+            first.broken,
+            first.report["exit"],
+            self.other.name(),
+            second.broken,
+            second.report["exit"]
+        );
+        println!("{summary}");
+        Nights { dir, first, second, summary }
     }
-}
 
-impl Night {
-    fn run(dir: &Path, seed: u64, defects: &[Defect], known: &str) -> Night {
+    fn run_night(&self, dir: &Path, defects: &[Defect], known: &str) -> Night {
         let names = Vec::from_iter(defects.iter().map(|defect| defect.name())).join(",");
-        let mut kinds = BTreeSet::from_iter(defects.iter().map(|defect| kind_for(defect.fault())));
-        // Episodes need a way to take a node away.
-        kinds.insert("pause");
-        let faults = Vec::from_iter(kinds).join(",");
-        let profile = format!("[[profile]]\nname = 'faults'\nargs = ['--faults={faults}', '--vary=none']\n");
+        let profile = format!("[[profile]]\nname = 'faults'\nargs = [{}]\n", (self.profile)(defects));
         fs::write(dir.join("night.toml"), format!("triage-percent = 0\n{profile}{known}")).unwrap();
 
         let store = dir.join(format!("night-{}", defects.len()));
-        let line =
-            "nightly --system=system.toml --config=night.toml --budget=40s --jobs=1 --speed=1 --fail-fast";
-        let mut command = ordeal(line.split(' '));
+        let line = "nightly --system=system.toml --config=night.toml --jobs=1 --speed=1 --fail-fast";
+        let mut command = ordeal(line.split(' ').chain(self.flags.split(' ')));
         command.args([
             format!("--set=defects={names}"),
-            format!("--seed={seed}"),
+            format!("--seed={}", self.seed),
             format!("--workload={WORKLOAD}"),
         ]);
         let log = File::create(store.with_extension("log")).unwrap();
@@ -130,6 +134,19 @@ impl Night {
         }
         Night { report: json(&fs::read_to_string(store.join("report.json")).unwrap()), broken }
     }
+}
+
+impl Nights {
+    /// Keeps the directory, and returns an error message that leads to it.
+    fn keep(self, error: &str) -> String {
+        format!("{error}; {}; kept in {}", self.summary, self.dir.keep().display())
+    }
+}
+
+impl Night {
+    fn is_exposed_to(&self, defect: Defect) -> bool {
+        self.broken.contains(&defect.breaks())
+    }
 
     fn failing_groups(&self) -> impl Iterator<Item = &Value> {
         self.report["groups"].as_array().unwrap().iter().filter(|group| group["fails_night"] == true)
@@ -143,5 +160,82 @@ fn link_truths(store: &Path, truths: &Path) {
         fs::create_dir_all(&copy).unwrap();
         let _exists_or_is_yet_to_come =
             fs::hard_link(job.path().join("latest/nodes/truth.jsonl"), copy.join("truth.jsonl"));
+    }
+}
+
+mod slow {
+    use std::collections::BTreeSet;
+    use std::ops::Range;
+
+    use rand::SeedableRng;
+    use rand_pcg::Pcg64Mcg;
+
+    use super::*;
+    use crate::reference::draw::{kind_for, pick};
+    use crate::reference::run::seeds;
+
+    const SEEDS_DEFAULT: Range<u64> = 0..40;
+
+    #[test]
+    #[ignore = "long"]
+    fn nights_of_episodes_fail_for_each_random_defect_that_they_meet() {
+        if !is_supported() {
+            return;
+        }
+        let results = concurrently(seeds(SEEDS_DEFAULT), try_seed);
+        let errors = Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()));
+        assert!(errors.is_empty(), "{errors:#?}");
+        assert!(results.contains(&Ok(true)), "no seed exposed both of its defects");
+    }
+
+    /// Returns whether each of the two nights was exposed to its new defect.
+    fn try_seed(seed: u64) -> Result<bool, String> {
+        let rng = &mut Pcg64Mcg::seed_from_u64(seed);
+        let mut candidates = Vec::from_iter(Defect::ALL.iter().copied());
+        candidates.retain(|defect| defect.workloads().contains(&WORKLOAD));
+        let accepted = pick(rng, &candidates);
+        // A defect that loses or repeats writes also shows as stale reads, so the history cannot tell two of those apart.
+        candidates.retain(|defect| check_of(defect.breaks()) != check_of(accepted.breaks()));
+        let other = pick(rng, &candidates);
+
+        let nights = Case { seed, accepted, other, flags: "--budget=40s", profile: episodes_for }.run();
+        let has_met_accepted = nights.first.is_exposed_to(accepted);
+        let has_met_other = nights.second.is_exposed_to(other) && !nights.first.is_exposed_to(other);
+        if has_met_accepted && !has_reported(&nights.first, accepted) {
+            return Err(nights.keep("the first night missed its defect"));
+        }
+        if has_met_other && !has_reported(&nights.second, other) {
+            return Err(nights.keep("the second night missed its new defect"));
+        }
+        Ok(has_met_accepted && has_met_other)
+    }
+
+    fn episodes_for(defects: &[Defect]) -> String {
+        let mut kinds = BTreeSet::from_iter(defects.iter().map(|defect| kind_for(defect.fault())));
+        // Episodes need a way to take a node away.
+        kinds.insert("pause");
+        format!("'--faults={}', '--vary=none'", Vec::from_iter(kinds).join(","))
+    }
+
+    /// Whether the night has a finding, or else the one unknown verdict that is right for this defect.
+    fn has_reported(night: &Night, defect: Defect) -> bool {
+        let unknown = match defect {
+            Defect::LongFalseAssertion | Defect::TornFalseAssertion => Some("unreadable assertions"),
+            // The end of the budget can cut the wait for a recovery short.
+            _ if defect.breaks() == Promise::Recovery => Some("had not recovered when the night ended"),
+            _ => None,
+        };
+        night.failing_groups().any(|group| {
+            let signature = group["signature"].as_str().unwrap();
+            group["inconclusive"] == false || unknown.is_some_and(|reason| signature.contains(reason))
+        })
+    }
+
+    /// Returns the promise itself, or one for all those that the history shows.
+    fn check_of(promise: Promise) -> Promise {
+        match promise {
+            Promise::Durability | Promise::Integrity => Promise::Linearizability,
+            other => other,
+        }
     }
 }
