@@ -38,9 +38,8 @@ class Run:
 def run(ordeal: str, store: Path, flags: list[str]) -> Run:
     """Runs one test, without a replay at speed 1, and describes it on stderr."""
     start = time.monotonic()
-    command = [ordeal, "run", "--json", "--store", str(store), *flags]
-    environment = {**os.environ, "ORDEAL_SKIP_REPLAY": "all"}
-    summary = json.loads(subprocess.run(command, env=environment, capture_output=True, check=False).stdout)
+    command = [ordeal, "run", "--json", '--guidance={"skipped_replays": "all"}', "--store", str(store), *flags]
+    summary = json.loads(subprocess.run(command, capture_output=True, check=False).stdout)
     reached = sum(episode["reached"] for episode in summary["coverage"]["episodes"])
     result = Run(summary["exit"], bool(summary["weak"]), reached, round(time.monotonic() - start, 1))
     weak = [weakness["reason"] for weakness in summary["weak"]]

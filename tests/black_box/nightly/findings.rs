@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Fixture, NIGHT, assert_fields, terminate};
 use crate::run::warnings;
-use crate::{ORDEAL, execute, json, ordeal};
+use crate::{ORDEAL, execute, json, ordeal, processes_of, wait_until};
 
 const PANIC: &str = "panic in wal.rs: torn";
 /// The script of a node that panics at every second start.
@@ -146,19 +146,38 @@ fn the_warning_of_a_passing_run_reaches_the_report() {
 
 #[test]
 #[ignore = "long"]
-fn a_run_that_is_killed_keeps_the_crash_that_it_had() {
+fn a_run_that_is_killed_keeps_the_crash_that_it_had_also_if_its_night_is_killed_too() {
     let fixture = Fixture::new("canary = []");
     let script = "echo >> \"$dir.n\"\ncase $(wc -l < \"$dir.n\") in 1) ;; 2) echo FATAL: no log; exit 1;; *) sleep 999;; esac";
     fixture.node("buggy", script);
     let has_crashed = |dir: &std::path::PathBuf| dir.join("latest/problems.json").exists();
-    let night = fixture.start(&format!("{NIGHT} --store s --node-bin buggy"), |_| {
-        fixture.list("s/work").iter().any(has_crashed)
-    });
-    assert_eq!(terminate(night), Some(12));
-    let report = json(&fixture.read("s/report.json"));
-    assert_eq!(failing(&report), ["cluster failure: a node exited: FATAL: no log"], "{report:#}");
-    let page = report["groups"][0]["reports"][0]["path"].as_str().unwrap();
-    assert!(page.ends_with("report.html") && fixture.read(&format!("s/{page}")).contains("FATAL: no log"));
+    for store in ["terminated", "killed"] {
+        let night = fixture.start(&format!("{NIGHT} --store {store} --node-bin buggy"), |_| {
+            fixture.list(&format!("{store}/work")).iter().any(has_crashed)
+        });
+        if store == "terminated" {
+            assert_eq!(terminate(night), Some(12));
+        } else {
+            drop(night);
+            wait_until("the run dies with nightly", || processes_of(&fixture.path(store)).is_empty());
+            fixture.run(&format!("nightly --store {store} --resume --budget 1s")).exits(12);
+        }
+        let report = json(&fixture.read(&format!("{store}/report.json")));
+        assert_eq!(failing(&report), ["cluster failure: a node exited: FATAL: no log"], "{report:#}");
+        let page = report["groups"][0]["reports"][0]["path"].as_str().unwrap();
+        assert!(page.ends_with("report.html") && fixture.read(&format!("{store}/{page}")).contains("FATAL: no log"));
+    }
+}
+
+/// The night was killed during the retry of a set-up error.
+#[test]
+fn a_stored_night_makes_the_retry_that_it_had_not_finished() {
+    let fixture = Fixture::new("");
+    install_records(&fixture, "nightly-2-unfinished", "s");
+    terminate(fixture.start("nightly --store s --resume", |log| log.contains("(retry): passed")));
+    let report = fixture.report("nightly --store s --resume --budget 1s");
+    assert_eq!(report["exit"], 0, "{report:#}");
+    assert_fields(&report["groups"][0], &json!({"inconclusive": true, "transient": 1}));
 }
 
 #[test]

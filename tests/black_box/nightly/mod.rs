@@ -1,4 +1,5 @@
-//! `ordeal nightly` and rolling upgrades. Nights get a long budget and are stopped when the awaited event has
+//! `ordeal nightly` and rolling upgrades. These test the executor and the reports; the decisions have scripts beside the
+//! policy. Nights get a long budget and are stopped when the awaited event has
 //! happened, so the tests do not depend on the machine's speed.
 
 mod changes;
@@ -441,12 +442,8 @@ fn a_night_reports_its_weak_profiles_first() {
 
 #[test]
 #[ignore = "long"]
-fn the_default_profile_runs_first_and_a_night_that_leaves_one_out_is_weak() {
+fn a_night_that_leaves_out_a_required_profile_is_weak() {
     let default = PROFILE.replace("quick", "default");
-    let fixture = Fixture::new(&format!("canary = []\n{default}weight = 0.001"));
-    let report = fixture.night("first", "", "passed");
-    assert_eq!(report["profiles"]["default"]["passed"], 1, "{report:#}");
-
     let fixture = Fixture::new(&format!("canary = []\n{default}time = '2h'"));
     let report = fixture.night("s", "", "passed");
     assert_eq!(report["exit"], 0);
@@ -514,15 +511,6 @@ fn a_hung_run_is_killed_and_is_not_a_violation() {
     assert_fields(&report, &json!({"exit": 13, "inconclusive": 1, "failed": 0}));
     assert!(report["groups"][0]["signature"].as_str().unwrap().contains("hung"));
     wait_until("its node is gone", || processes_of(&fixture.path("stuck")).is_empty());
-}
-
-#[test]
-fn a_set_up_error_that_passes_on_retry_is_only_reported() {
-    let fixture = Fixture::new("canary = []");
-    fixture.node("flaky", "mkdir \"$0.once\" && exit 1");
-    let report = fixture.night("s", "--node-bin flaky", "passed");
-    assert_eq!(report["exit"], 0, "{report:#}");
-    assert_fields(&report["groups"][0], &json!({"inconclusive": true, "transient": 1}));
 }
 
 #[test]

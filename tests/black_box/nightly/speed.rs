@@ -47,9 +47,9 @@ fn fixture() -> Option<Fixture> {
     })
 }
 
-/// Gives the night one fast profile. Under the name `fast-outages`, its speed is the night's own.
-fn configure(fixture: &Fixture, profile: &str, settings: &str) {
-    let profile = format!("{{name = '{profile}', time = '1m', args = ['--faults=none', '--speed=10']}}");
+/// Gives the night one fast profile. Under this name, its speed is the night's own.
+fn configure(fixture: &Fixture, settings: &str) {
+    let profile = "{name = 'fast-outages', time = '1m', args = ['--faults=none', '--speed=10']}";
     fixture.write("config.toml", &format!("canary = []\n{settings}\nprofile = [{profile}]"));
 }
 
@@ -71,35 +71,15 @@ fn night_without_finding(fixture: &Fixture) -> Value {
 
 #[test]
 #[ignore = "long"]
-fn only_a_speed_of_the_user_can_fail_a_correct_system() {
-    let Some(fixture) = fixture() else { return };
-    configure(&fixture, "fast-outages", NO_TRIAGE);
-    night_without_finding(&fixture);
-
-    configure(&fixture, "mine", NO_TRIAGE);
-    assert_eq!(fixture.report(NIGHT)["exit"], 12);
-}
-
-#[test]
-#[ignore = "long"]
-fn a_bug_counts_once_the_retry_has_shown_it_in_real_time() {
-    let Some(fixture) = fixture() else { return };
-    fixture.write("bug", "");
-    configure(&fixture, "fast-outages", NO_TRIAGE);
-    assert_fields(&fixture.report(NIGHT), &json!({"exit": 12, "failed": 1, "inconclusive": 1}));
-}
-
-#[test]
-#[ignore = "long"]
 fn a_stored_failure_does_not_blame_the_fixed_system_for_its_speed() {
     let Some(fixture) = fixture() else { return };
     fixture.write("bug", "");
-    configure(&fixture, "fast-outages", "");
+    configure(&fixture, "");
     // The run's own replay confirms the bug, so its schedule is stored with the speed.
     assert_fields(&fixture.report(NIGHT), &json!({"exit": 12, "failed": 1, "inconclusive": 0}));
 
     std::fs::remove_file(fixture.path("bug")).unwrap();
-    configure(&fixture, "fast-outages", NO_TRIAGE);
+    configure(&fixture, NO_TRIAGE);
     let report = night_without_finding(&fixture);
     assert_eq!(report["profiles"]["stored failures"]["inconclusive"], 1, "{report:#}");
 }

@@ -141,7 +141,8 @@ fn a_run_does_not_wait_in_full_for_a_failure_that_its_night_knows() {
     example.write("schedule", "set time 1s\n0 episode walk steps restart n2 for 1\n");
     let signature = "cluster failure: # did not recover within # s without faults: it answers no reads";
     let mut command = example.command("run --system . --schedule schedule --set bug=stuck --json");
-    let output = execute(command.env("ORDEAL_KNOWN_FAILURES", format!("another\n{signature}"))).exits(11);
+    let guidance = json!({"known_failures": ["another", signature]});
+    let output = execute(command.arg(format!("--guidance={guidance}"))).exits(11);
     assert_eq!(json(&output.stdout)["coverage"]["known_failure"], signature);
 }
 
@@ -162,7 +163,7 @@ fn a_node_that_a_known_failure_costs_is_replaced_and_the_run_still_fails() {
          --nemesis restart-all",
     );
     command.arg(format!("--set=bin={}", bin.display()));
-    command.env("ORDEAL_KNOWN_FAILURES", "cluster failure: panic: torn");
+    command.arg(r#"--guidance={"known_failures": ["cluster failure: panic: torn"]}"#);
     let log = File::create(example.0.path().join("log")).unwrap();
     let mut run = ChildGuard(command.stdout(Stdio::null()).stderr(log).spawn().unwrap());
     let has_gone_on = || {
