@@ -11,11 +11,10 @@ use ordeal_history::display::counted;
 use ordeal_lab as lab;
 use ordeal_lab::{LabKind, NetChoice};
 
-use super::commands::WORKLOAD;
 use super::file::{Builtin, SystemFile};
 use super::roles::Layout;
 use super::template::Scope;
-use super::{START_TIMEOUT, excerpt};
+use super::{START_TIMEOUT, commands, excerpt, jobs};
 use crate::faults::FaultKind;
 use crate::{Gauge, WorkloadPrograms};
 
@@ -128,14 +127,15 @@ impl<'a> Definition<'a> {
 
     /// Returns whether the workload with this name is that of the commands.
     pub fn is_commands(&self, workload: &str) -> bool {
-        workload == WORKLOAD
-            && !self.file.workload.contains_key(WORKLOAD)
+        workload == commands::WORKLOAD
+            && !self.file.workload.contains_key(commands::WORKLOAD)
             && (self.file.commands.is_some() || self.file.has_image())
     }
 
     /// Returns whether the file lists the built-in workload, and not one of its own with that name.
     pub fn takes_jobs(&self) -> bool {
-        self.file.workloads.iter().any(|name| name == WORKLOAD) && !self.file.workload.contains_key(WORKLOAD)
+        self.file.workloads.iter().any(|name| name == jobs::WORKLOAD)
+            && !self.file.workload.contains_key(jobs::WORKLOAD)
     }
 
     /// Returns the published ports of a node, each after the port that it wants on the host, or zero.
@@ -202,8 +202,8 @@ impl<'a> Definition<'a> {
     pub(super) fn workloads(&self) -> Vec<String> {
         let mut names = self.file.workloads.clone();
         let is_implied = self.file.commands.is_some() || (names.is_empty() && self.file.has_image());
-        if is_implied && !names.iter().any(|name| name == WORKLOAD) {
-            names.push(WORKLOAD.to_owned());
+        if is_implied && !names.iter().any(|name| name == commands::WORKLOAD) {
+            names.push(commands::WORKLOAD.to_owned());
         }
         names
     }
