@@ -37,8 +37,8 @@ impl<'a> AssertionWatch<'a> {
         body: impl FnOnce(&OnceLock<Arc<Hub>>) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let (session, hub, is_over) = (&self.session, OnceLock::new(), Latch::new());
-        let Some(system) = session.system.external() else { return body(&hub) };
-        let collector = Arc::clone(system.collect_assertions(&session.dir.nodes(), session.origin)?);
+        let Some(reporting) = session.system.reporting() else { return body(&hub) };
+        let collector = Arc::clone(reporting.collect_assertions(&session.dir.nodes(), session.origin)?);
         let collector = self.collector.get_or_init(|| collector);
         let result = std::thread::scope(|scope| {
             scope.spawn(|| {

@@ -51,14 +51,14 @@ impl CommandTransport {
 
     fn describe(&self) -> Vec<String> {
         let (Template { name, commands }, others) =
-            (&self.template, self.system.templates().map_or(0, |it| it.len()));
+            (&self.template, self.system.commands().templates().map_or(0, |it| it.len()));
         let choice = if others > 1 {
             format!(", one of {others} (--set template=NAME chooses)")
         } else {
             String::new()
         };
-        let misnamed = Vec::from_iter(self.system.misnamed(commands)).join(", ");
-        let idle = self.system.idle_templates().join(", ");
+        let misnamed = Vec::from_iter(self.system.commands().misnamed(commands)).join(", ");
+        let idle = self.system.commands().idle_templates().join(", ");
         let mut lines = vec![format!("template: {name}{choice}; commands: {}", commands.len())];
         if !misnamed.is_empty() {
             lines.push(printable(&format!("note: no known prefix, so not run: {misnamed}")));
@@ -76,15 +76,15 @@ impl CommandTransport {
         say: &dyn Fn(&str),
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<()> {
-        let (collector, since) = (self.system.collector()?, Instant::now());
+        let (collector, since) = (self.system.assertions().collector()?, Instant::now());
         let (is_in_image, is_mentioned) =
             (self.template.commands.iter().any(|it| it.node.is_some()), self.system.mentions_setup());
         let wait = cluster.supervisor().waits().begin("a node to report that set-up is complete");
         while !collector.setup().is_complete && !give_up() {
             let (has_sdk, waited) = (collector.setup().has_sdk, since.elapsed());
             let limit = match (is_in_image, has_sdk) {
-                _ if is_mentioned => self.system.start_timeout(),
-                (true, true) => self.system.start_timeout(),
+                _ if is_mentioned => self.system.definition().start_timeout(),
+                (true, true) => self.system.definition().start_timeout(),
                 (true, false) | (false, true) => SETUP_GRACE,
                 (false, false) => Duration::ZERO,
             };
@@ -100,10 +100,10 @@ impl CommandTransport {
                     "a node to report that set-up is complete, for up to {limit:?} (`start_timeout`)"
                 ));
             }
-            cluster.supervisor().check_started(&self.system)?;
+            cluster.supervisor().check_boot()?;
             std::thread::sleep(TICK);
         }
-        cluster.supervisor().await_settled(&self.system, give_up)
+        cluster.supervisor().await_settling(give_up)
     }
 
     fn start(
@@ -119,7 +119,7 @@ impl CommandTransport {
             NodeState::Paused { pid } => Some((pid, true)),
             NodeState::Down | NodeState::Crashed { .. } => None,
         });
-        let (collector, log) = (Arc::clone(self.system.collector()?), Box::new(log));
+        let (collector, log) = (Arc::clone(self.system.assertions().collector()?), Box::new(log));
         let interrupt = session.map(|session| session.interrupt.clone()).unwrap_or_default();
         let is_interrupted = Box::new(move || interrupt.is_requested());
         let can_stop_faults = session.is_some_and(|session| has_episodes(&session.plan.entries));
@@ -174,9 +174,9 @@ impl Transport for CommandTransport {
         for operation in history.operations()?.into_iter().filter(|it| it.completion.is_ok()) {
             *counts.succeeded.entry(operation.op.f).or_default() += 1;
         }
-        counts.harmless_exit_code = self.system.harmless_exit_code();
-        counts.began_early =
-            self.is_unannounced.load(Ordering::Relaxed) && self.system.collector()?.setup().is_complete;
+        counts.harmless_exit_code = self.system.commands().harmless_exit_code();
+        counts.began_early = self.is_unannounced.load(Ordering::Relaxed)
+            && self.system.assertions().collector()?.setup().is_complete;
         if counts.began_early {
             session
                 .screen
@@ -213,7 +213,7 @@ pub fn try_commands(
 ) -> anyhow::Result<String> {
     let transport = CommandTransport::new(Arc::clone(system), settings.seed)?;
     let origin = Instant::now();
-    let collector = system.collect_assertions(dir, origin)?;
+    let collector = system.assertions().collect_assertions(dir, origin)?;
     let result = start().and_then(|cluster| try_template(&transport, &cluster, settings, dir, origin));
     // Also after an error, because the collector has a mount in `dir`.
     let assertions = collector.close();
@@ -236,7 +236,7 @@ fn try_template(
     origin: Instant,
 ) -> anyhow::Result<Vec<String>> {
     let system = &transport.system;
-    let collector = system.collector()?;
+    let collector = system.assertions().collector()?;
     let path = dir.join("history-commands.jsonl");
     let notes = std::cell::RefCell::new(transport.describe());
     let entry = registry::find(WORKLOAD, &system.capabilities())?;

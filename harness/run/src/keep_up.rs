@@ -60,7 +60,7 @@ impl KeepUp {
         if session.interrupt.is_requested() {
             return false;
         }
-        let collector = session.system.external().and_then(|system| system.collector().ok());
+        let collector = session.system.reporting().and_then(|reporting| reporting.collector().ok());
         if session.has_problem(Cause::NotLinearizable)
             || session.has_problem(Cause::Cluster)
             || collector.is_some_and(|collector| collector.has_failure())

@@ -6,8 +6,7 @@ use ordeal_base::threads::Lock;
 use ordeal_plan::{Entry, FaultKind, Variation};
 use ordeal_results::artifacts::{StateCount, spans};
 use ordeal_results::verdict::weak::ExpectedStates;
-use ordeal_system::System;
-use ordeal_system::external::states::{RareState, is_marker};
+use ordeal_system::external::states::is_marker;
 
 use crate::state::RunState;
 
@@ -40,7 +39,7 @@ impl RareStates<'_> {
 
     fn count_logged_states(&self) -> anyhow::Result<()> {
         let run = self.run;
-        let states = rare_states(&*run.session.system);
+        let states = run.session.system.rare_states();
         if states.is_empty() {
             return Ok(());
         }
@@ -80,7 +79,7 @@ impl RareStates<'_> {
             return ExpectedStates::default();
         }
         let system = &run.session.system;
-        let states = rare_states(&**system);
+        let states = system.rare_states();
         let (capabilities, settings) = (system.capabilities(), run.spec.settings());
         ExpectedStates {
             names: states.into_iter().filter(|state| state.is_expected).map(|state| state.name).collect(),
@@ -104,10 +103,4 @@ impl RareStates<'_> {
         }
         Ok(times)
     }
-}
-
-/// Returns the rare states that the nodes' logs can show.
-fn rare_states(system: &dyn System) -> Vec<RareState> {
-    // Loading the file has checked them.
-    system.external().and_then(|system| system.states().ok()).unwrap_or_default()
 }

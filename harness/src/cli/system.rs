@@ -97,7 +97,7 @@ fn list(only: Option<&str>, as_json: bool) -> CommandResult {
     let mut systems = Vec::new();
     for name in names {
         let file = load(name, &[])?;
-        file.system.print_warnings();
+        file.system.definition().print_warnings();
         systems.push(file.summary.masked());
     }
     if as_json {
@@ -160,7 +160,7 @@ fn init(dir: &Path, source: Option<&str>) -> anyhow::Result<String> {
 }
 
 fn check(file: &FileAdapter, workload: Option<&str>) -> anyhow::Result<ExitCode> {
-    file.system.check_network(NetChoice::Auto)?;
+    file.system.definition().check_network(NetChoice::Auto)?;
     file.system.load_images()?;
     if let Entry::Elsewhere(code) = enter(NetChoice::Kernel)? {
         return Ok(code.into());

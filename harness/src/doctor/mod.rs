@@ -357,16 +357,16 @@ fn fuse(net: LabKind) -> Check {
 fn system(name: &str, set: &[String]) -> anyhow::Result<ExternalSystem> {
     let system = ExternalSystem::load(name, set)?;
     system.check_installed()?;
-    system.check_network(NetChoice::Auto)?;
+    system.definition().check_network(NetChoice::Auto)?;
     Ok(system)
 }
 
 /// Returns the failed check of a client process that cannot start.
 fn client(system: &ExternalSystem) -> Option<Check> {
-    let error = system.try_client().err()?;
+    let error = system.clients().try_client().err()?;
     let Explanation { description, mut hints } = Explanation::of(&error);
     let mut state = State::Broken;
-    if system.client_may_need_cluster() {
+    if system.clients().client_may_need_cluster() {
         state = State::Missing;
         hints.push(
             "if it lacks only what the cluster's start makes, `ordeal system check` will pass".to_owned(),

@@ -59,11 +59,11 @@ pub(crate) fn check(
     options.fill_aimed_defaults();
     let settings = options.settings();
     settings.check()?;
-    system.check_size(settings.nodes)?;
+    system.definition().check_size(settings.nodes)?;
     let mut dir = tempfile::tempdir().context("create a temporary directory")?;
     let start = || start_cluster(file, &settings, dir.path(), passed);
     let start_and_act = || start().and_then(|cluster| try_actions(&cluster, passed).map(|()| cluster));
-    let result = match system.runs_commands() && system.has_commands() {
+    let result = match system.runs_commands() && system.commands().has_commands() {
         true => try_commands(system, &settings, dir.path(), start_and_act)
             .with_context(|| format!("workload commands\nhint: the logs are in {}", dir.path().display()))
             .map(|done| passed("commands", &done)),
@@ -99,7 +99,7 @@ fn start_cluster(
     if capabilities.reports_leader {
         passed("leader", &find_leaders(&cluster)?);
     }
-    for (gauge, table) in system.gauges() {
+    for (gauge, table) in system.definition().gauges() {
         let value = cluster.membership().gauge(NodeId(1), gauge).with_context(|| {
             format!("the [{table}] probe of n1 gives no number\nhint: the first group of its pattern must capture one")
         })?;
@@ -151,7 +151,7 @@ fn check_cluster(
         deadline: TIMEOUT,
     };
     let mut names = only.map_or_else(|| summary.workloads.clone(), |name| vec![name.to_owned()]);
-    names.retain(|name| !system.is_commands(name) && !system.runs_commands());
+    names.retain(|name| !system.definition().is_commands(name) && !system.runs_commands());
     let mix = registry::find("mixed", &capabilities)?.companions(&capabilities.features);
     let mixed_workloads = mix.iter().map(|entry| entry.workload().name().to_owned());
     if only.is_none_or(|name| name == "mixed") {

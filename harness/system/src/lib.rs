@@ -274,11 +274,6 @@ pub trait System: Send + Sync {
         Ok(false)
     }
 
-    /// Returns the system file behind this system, if any.
-    fn external(&self) -> Option<&ExternalSystem> {
-        None
-    }
-
     /// Returns this system if its nodes speak Maelstrom's protocol. Its router is then their only network.
     fn maelstrom(&self) -> Option<&MaelstromSystem> {
         None

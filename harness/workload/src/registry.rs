@@ -8,7 +8,7 @@ use ordeal_base::threads::Lock;
 use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_plan::{Options, WorkloadName};
-use ordeal_system::{Capabilities, ExternalSystem, Feature};
+use ordeal_system::{Capabilities, Feature, Workloads};
 
 pub use super::builtin::{Builtin, ConsistencyOptions};
 use super::process::ProcessWorkload;
@@ -160,12 +160,12 @@ pub fn register(workload: Arc<dyn Workload>) -> anyhow::Result<()> {
 }
 
 /// Registers the workloads that a system file defines, and checks that its client can run those that it lists.
-pub fn register_file(system: &ExternalSystem) -> anyhow::Result<()> {
+pub fn register_file(system: &dyn Workloads) -> anyhow::Result<()> {
     let is_emulated = |name: &str| GENERAL.iter().any(|it| it.name == name && it.emulation.is_some());
     for name in system.emulated_workloads() {
         ensure!(is_emulated(name), "`emulate`: the workload {name:?} cannot be emulated on plain keys");
     }
-    for name in system.summary().workloads {
+    for name in system.names() {
         if system.is_commands(&name) {
             register(Arc::new(super::commands::Commands))?;
             continue;

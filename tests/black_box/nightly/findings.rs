@@ -165,7 +165,10 @@ fn a_run_that_is_killed_keeps_the_crash_that_it_had_also_if_its_night_is_killed_
         let report = json(&fixture.read(&format!("{store}/report.json")));
         assert_eq!(failing(&report), ["cluster failure: a node exited: FATAL: no log"], "{report:#}");
         let page = report["groups"][0]["reports"][0]["path"].as_str().unwrap();
-        assert!(page.ends_with("report.html") && fixture.read(&format!("{store}/{page}")).contains("FATAL: no log"));
+        assert!(
+            page.ends_with("report.html")
+                && fixture.read(&format!("{store}/{page}")).contains("FATAL: no log")
+        );
     }
 }
 

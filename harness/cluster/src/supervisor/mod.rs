@@ -25,7 +25,6 @@ mod failures;
 pub(crate) mod markers;
 mod policy;
 mod ports;
-mod transition;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use ordeal_base::latch::Latch;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
@@ -24,8 +24,8 @@ use ordeal_output::progress::Screen;
 use ordeal_results::artifacts::RunDir;
 use ordeal_results::artifacts::jobs::{JOBS_VERSION, JobWait, JobsRecord, WaitEnd};
 use ordeal_results::verdict::jobs::EFFECTS_HINT;
+use ordeal_system::System;
 use ordeal_system::external::jobs::{EFFECTS_VARIABLE, JobSettings};
-use ordeal_system::{ExternalSystem, System};
 use ordeal_workload::Recording;
 
 use self::effects::Effects;
@@ -115,14 +115,14 @@ impl JobWaits<'_> {
 
 impl Jobs {
     pub(super) fn of_session(session: &Session<'_>) -> anyhow::Result<Jobs> {
-        let system = session.system.external().context("the workload jobs needs a system file")?;
+        let system = &*session.system;
         let nodes = session.plan.settings.node_ids();
         Jobs::new(system, &session.dir, &session.dir.nodes(), &nodes, session.origin)
     }
 
     /// Creates the workload's files in `dir`. `cluster` is the directory of the nodes.
     fn new(
-        system: &ExternalSystem,
+        system: &dyn System,
         dir: &RunDir,
         cluster: &Path,
         nodes: &[NodeId],
@@ -179,8 +179,7 @@ impl Jobs {
             is_missing(effects).then(|| format!("a worker to append a job's id to {EFFECTS_VARIABLE}"))
         });
         if end == Some(WaitEnd::Idle) && self.accepted()?.is_empty() {
-            let log =
-                waiter.cluster.system().external().map(ExternalSystem::client_log_tail).unwrap_or_default();
+            let log = waiter.cluster.system().client_log_tail();
             let reason = self.history().never_succeeded(&[])?.unwrap_or("no job was submitted".to_owned());
             bail!("{reason}{log}\nhint: check the client, or try a longer --op-timeout");
         }

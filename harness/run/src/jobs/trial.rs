@@ -32,7 +32,7 @@ pub fn try_jobs(
 ) -> anyhow::Result<u64> {
     let run = RunDir::new(dir.to_owned());
     let origin = Instant::now();
-    let mut jobs = Jobs::new(system, &run, dir, cluster.nodes(), origin)?;
+    let mut jobs = Jobs::new(&**system, &run, dir, cluster.nodes(), origin)?;
     // Only faults should make a job run again, so the wait ends with the last job. The record keeps the real promise.
     jobs.settings.promise = Promise::AtLeastOnce;
     let settings = Settings { clients: 1, op_timeout_ms: 5_000, ..settings.clone() };

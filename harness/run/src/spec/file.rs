@@ -101,7 +101,7 @@ impl FileAdapter {
         if self.system.runs_commands() {
             options.clients.get_or_insert(COMMANDS_AT_ONCE);
             options.rate.get_or_insert(COMMANDS_PER_SECOND);
-        } else if workload == jobs::WORKLOAD && self.system.takes_jobs() {
+        } else if workload == jobs::WORKLOAD && self.system.definition().takes_jobs() {
             options.clients.get_or_insert(JOB_CLIENTS);
             options.rate.get_or_insert(JOBS_PER_SECOND);
             options.op_timeout.get_or_insert(SUBMIT_TIMEOUT);
@@ -145,7 +145,7 @@ impl FileAdapter {
             FaultKind::Clocks if self.system.capabilities().roles.iter().any(|role| role.allows(kind)) => {
                 return None;
             }
-            FaultKind::Clocks => &self.system.clock_obstacle(NodeId(1))?,
+            FaultKind::Clocks => &self.system.programs().clock_obstacle(NodeId(1))?,
             _ => return None,
         };
         Some(reason.to_owned())
@@ -155,7 +155,7 @@ impl FileAdapter {
 impl Adapter for FileAdapter {
     fn open(&self, spec: &TestSpec) -> anyhow::Result<Target> {
         self.system.check_installed()?;
-        self.system.check_network(spec.environment.net)?;
+        self.system.definition().check_network(spec.environment.net)?;
         self.system.select_workload(spec.settings().workload.as_str());
         let mut target = Target::new(self.system.clone());
         if self.system.runs_commands() {
@@ -175,7 +175,7 @@ impl Adapter for FileAdapter {
     fn draw_setup(&self, options: &mut Options, rng: &mut Pcg64Mcg) {
         let can_grow = self.summary.roles.is_empty()
             && self.summary.drawn_nodes_max != Some(1)
-            && self.system.check_size(LARGE_CLUSTER).is_ok();
+            && self.system.definition().check_size(LARGE_CLUSTER).is_ok();
         let share = if self.system.capabilities().fails_over {
             LARGE_CLUSTER_SHARE
         } else {
@@ -213,7 +213,7 @@ impl Adapter for FileAdapter {
             self.check_supports(&name)?;
         }
         let settings = options.settings();
-        self.system.check_size(settings.nodes)?;
+        self.system.definition().check_size(settings.nodes)?;
         if settings.workload.is_of_maelstrom() {
             // Only Maelstrom's transport has the higher limits of these workloads.
             Settings { workload: WorkloadName::MIXED, ..settings }.check()?;
@@ -272,9 +272,12 @@ fn draw_parameters(system: &ExternalSystem, pinned: &[String], seed: u64, speed:
 
 fn read_defaults(system: &ExternalSystem, nodes: Option<u32>) -> anyhow::Result<Options> {
     let hint = format!("hint: it takes these flags of `ordeal run`: {}", DEFAULT_FLAGS.join(", "));
-    system.defaults(nodes)?.into_iter().try_fold(Options::default(), |defaults, (flag, value)| {
-        ensure!(DEFAULT_FLAGS.contains(&flag.as_str()), "[defaults]: unknown key {flag:?}\n{hint}");
-        Ok(defaults
-            .over(Options::read(&flag, &value).map_err(|error| anyhow!("[defaults]: {error}\n{hint}"))?))
-    })
+    system.definition().defaults(nodes)?.into_iter().try_fold(
+        Options::default(),
+        |defaults, (flag, value)| {
+            ensure!(DEFAULT_FLAGS.contains(&flag.as_str()), "[defaults]: unknown key {flag:?}\n{hint}");
+            Ok(defaults
+                .over(Options::read(&flag, &value).map_err(|error| anyhow!("[defaults]: {error}\n{hint}"))?))
+        },
+    )
 }

@@ -53,7 +53,6 @@ mod source;
 pub mod states;
 mod status;
 mod template;
-mod transition;
 mod upgrade;
 mod variables;
 mod version;
@@ -719,10 +718,6 @@ impl System for ExternalSystem {
         fs::write(&path, format!("# {}\n{}", self.name(), self.stored_table()?))
             .with_context(|| format!("write {}", path.display()))?;
         Ok(true)
-    }
-
-    fn external(&self) -> Option<&ExternalSystem> {
-        Some(self)
     }
 }
 

@@ -126,7 +126,7 @@ fn docker_service(config: &Value, name: &str, service: &Value) -> Value {
 fn ordeal_facts(project: &Project) -> anyhow::Result<Value> {
     let set = Vec::from_iter(project.assigned.iter().map(|(name, value)| format!("{name}={value}")));
     let system = ExternalSystem::load(project.dir.to_str().unwrap(), &set)?;
-    let file: Value = toml::from_str(system.stored_text())?;
+    let file: Value = toml::from_str(system.definition().stored_text())?;
     let mut services = Map::new();
     for role in items(&file["role"]) {
         services.insert(text(&role["name"]).to_owned(), ordeal_service(role, &project.dir));

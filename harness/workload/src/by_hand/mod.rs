@@ -40,8 +40,8 @@ impl Catalog {
     /// Collects the operations of one workload, or of all that the system has. `dir` receives the log of a generator.
     pub fn of(system: &dyn System, workload: Option<&str>, dir: &Path) -> anyhow::Result<Catalog> {
         let capabilities = system.capabilities();
-        if let Some(file) = system.external() {
-            registry::register_file(file)?;
+        if let Some(declared) = system.workloads() {
+            registry::register_file(declared)?;
         }
         let mut names = match (workload, system.workloads()) {
             (Some(name), _) => vec![name.to_owned()],

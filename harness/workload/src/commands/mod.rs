@@ -39,7 +39,8 @@ pub struct Template {
 
 impl Template {
     pub fn draw(system: &ExternalSystem, seed: u64) -> anyhow::Result<Template> {
-        let (mut rng, templates) = (generator(seed, Stream::Script), Vec::from_iter(system.templates()?));
+        let (mut rng, templates) =
+            (generator(seed, Stream::Script), Vec::from_iter(system.commands().templates()?));
         let (name, all) = templates.choose(&mut rng).expect("there is a template");
         let mut choose = |is_wanted: fn(Kind) -> bool| {
             Vec::from_iter(all.iter().filter(|it| is_wanted(it.kind))).choose(&mut rng).copied()

@@ -119,7 +119,8 @@ impl Runner {
     /// Returns whether a command can start now.
     pub(super) fn can_run(&self, command: &TestCommand) -> bool {
         command.node.is_none_or(|node| {
-            matches!((self.surroundings.process_of)(node), Some((_, false))) && self.system().can_enter(node)
+            matches!((self.surroundings.process_of)(node), Some((_, false)))
+                && self.system().commands().can_enter(node)
         })
     }
 
@@ -183,7 +184,8 @@ impl Runner {
             paths.each_ref().map(|path| File::options().create_new(true).append(true).open(path));
         let pid = || command.node.map(|node| process_of(node).map(|(pid, _)| pid));
         let (since, container) = (Instant::now(), pid());
-        let mut process = self.system().command_process(command, dir, (&outlet, *can_stop_faults))?;
+        let mut process =
+            self.system().commands().command_process(command, dir, (&outlet, *can_stop_faults))?;
         let streams = [Stdio::null(), stdout?.into(), stderr?.into()];
         let process = Group::spawn_at(self.system().speed(), &mut process, streams)?;
 
@@ -224,7 +226,8 @@ impl Runner {
             collector.release(&outlet);
         }
         let unknown = |reason: String| Ok(Ending::Other(Completion::Unknown(reason)));
-        let harmless = self.system().harmless_exit_code().filter(|_| command.kind.runs_under_faults());
+        let harmless =
+            self.system().commands().harmless_exit_code().filter(|_| command.kind.runs_under_faults());
         let status = match ending {
             Ok(_) if has_succeeded => return Ok(Ending::Other(Completion::Ok(Value::Null))),
             Ok(WaitStatus::Exited(_, code)) if Some(code) == harmless => {

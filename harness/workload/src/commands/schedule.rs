@@ -149,7 +149,7 @@ impl Stopped for CommandClients {
         let (shared, since) = (Arc::clone(&self.shared), Instant::now());
         let has_finally = shared.template.of_kind(Kind::Finally).next().is_some();
         let limit = || match has_finally || shared.runner.observers.writes() == 0 {
-            true => shared.runner.system().command_timeout(),
+            true => shared.runner.system().commands().command_timeout(),
             false => GRACE,
         };
         let wait = shared.runner.waits().begin("the running commands to end");
@@ -233,7 +233,7 @@ impl Shared {
         command: &TestCommand,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<Completion> {
-        let (since, limit) = (Instant::now(), self.runner.system().command_timeout());
+        let (since, limit) = (Instant::now(), self.runner.system().commands().command_timeout());
         let _wait =
             self.runner.waits().begin(&format!("the command {} to end, for up to {limit:?}", command.name));
         while !self.runner.can_run(command) && since.elapsed() < CONTAINER_START_MAX && !give_up() {
