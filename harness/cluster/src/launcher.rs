@@ -12,7 +12,7 @@ use ordeal_lab::machine::Root;
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_lab::stalls::GO_VARIABLES;
 use ordeal_system::Place;
-use ordeal_system::external::NodeProcess;
+use ordeal_system::file::NodeProcess;
 
 use crate::environment::Environment;
 use crate::log_files::LogFiles;

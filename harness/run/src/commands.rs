@@ -13,7 +13,7 @@ use ordeal_lab::net::kernel::backoff::longest_backoff;
 use ordeal_lab::{Choice, Lab};
 use ordeal_plan::{Options, Settings, has_episodes};
 use ordeal_results::artifacts::{CommandCounts, Coverage};
-use ordeal_system::external::commands::WORKLOAD;
+use ordeal_system::file::commands::WORKLOAD;
 use ordeal_system::{ExternalSystem, System};
 use ordeal_workload::commands::{CommandClients, Surroundings, Template};
 use ordeal_workload::{Clients, Part, Recording, registry};

@@ -17,7 +17,7 @@ use ordeal_cluster::Cluster;
 use ordeal_history::display::counted;
 use ordeal_output::checks::Check;
 use ordeal_output::secrets;
-use ordeal_system::external::jobs::effects_dir;
+use ordeal_system::file::jobs::effects_dir;
 
 use crate::session::Session;
 

@@ -6,7 +6,7 @@ use ordeal_base::threads::Lock;
 use ordeal_plan::{Entry, FaultKind, Variation};
 use ordeal_results::artifacts::{StateCount, spans};
 use ordeal_results::verdict::weak::ExpectedStates;
-use ordeal_system::external::states::is_marker;
+use ordeal_system::file::states::is_marker;
 
 use crate::state::RunState;
 

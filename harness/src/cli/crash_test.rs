@@ -20,7 +20,7 @@ use ordeal_plan::{FaultKind, FaultSelection, Options, Schedule, Strategy};
 use ordeal_results::artifacts::Store;
 use ordeal_run::request::RunRequest;
 use ordeal_run::spec::{Adapter, Environment, LoadedRequest, TestSpec};
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 
 use super::output::{print, print_json};
 use super::run::{Output, execute_request};

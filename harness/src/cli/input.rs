@@ -22,7 +22,7 @@ use ordeal_results::artifacts::jepsen::JepsenTest;
 use ordeal_results::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
 use ordeal_results::verdict::histories;
 use ordeal_results::verdict::histories::RunHistory;
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 use ordeal_workload::own_check::{Objects, OwnHistory};
 
 use super::own_program::{ModelChoice, Program, Role};

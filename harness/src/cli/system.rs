@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use ordeal_base::text::printable;
 use ordeal_lab::NetChoice;
 use ordeal_run::spec::FileAdapter;
-use ordeal_system::external::{EXAMPLE, FILE_NAME, HTTP_EXAMPLE, PRESETS, SystemSummary};
+use ordeal_system::file::{EXAMPLE, FILE_NAME, HTTP_EXAMPLE, PRESETS, SystemSummary};
 use serde_json::json;
 
 use super::output::{print, print_json};

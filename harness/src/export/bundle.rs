@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use ordeal_output::secrets;
 use ordeal_plan::Schedule;
-use ordeal_system::external::secrets::{mark_system, mask_table, restore_table};
-use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME, relocate};
+use ordeal_system::file::secrets::{mark_system, mask_table, restore_table};
+use ordeal_system::file::{FILE_NAME, UPGRADE_FILE_NAME, relocate};
 use toml::{Table, Value};
 
 use super::files::{Files, file_name, normalize};

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use ordeal_system::external::commands::COMMAND_PREFIXES;
+use ordeal_system::file::commands::COMMAND_PREFIXES;
 use regex_lite::{Captures, Regex};
 use toml::{Table, Value};
 

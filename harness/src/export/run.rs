@@ -13,7 +13,7 @@ use ordeal_report::{repeat, shrunk, unsynced};
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{Diagnosis, IncidentKind, LogLine, Reproduction, RunDir, named_incident};
 use ordeal_results::verdict::reload;
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 
 use super::bundle::{Bundle, REPRODUCE};
 use super::check::Trial;

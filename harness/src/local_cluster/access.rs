@@ -20,7 +20,7 @@ use ordeal_client::{ClientConfig, http};
 use ordeal_harness_store::adapter::certificates::Certificates;
 use ordeal_history::display::counted;
 use ordeal_output::progress::say;
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 use super::{control, dir_flag, forward, is_default_dir, ports, print, quote, socket_path, status};

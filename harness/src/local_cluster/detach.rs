@@ -15,7 +15,7 @@ use ordeal_client::{Client, ClientConfig};
 use ordeal_lab::is_inside;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::say;
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 
 use super::control::{self, Control, Request, Response};
 use super::manifest::ClusterManifest;

@@ -31,7 +31,7 @@ use ordeal_output::progress::say;
 use ordeal_plan::Options;
 use ordeal_results::artifacts::RunResult;
 use ordeal_run::keep_up::KeptCluster;
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 use serde::{Deserialize, Serialize};
 
 use super::control::{self, Control, Response};

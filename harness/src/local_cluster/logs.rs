@@ -13,7 +13,7 @@ use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
 use ordeal_history::display::printable;
 use ordeal_plan::node_names::NodeNames;
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 use ordeal_system::{ExternalSystem, System};
 
 use super::{ClusterDir, control, detach, split};

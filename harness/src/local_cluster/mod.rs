@@ -40,7 +40,7 @@ use ordeal_lab::Impairment;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::say;
 use ordeal_plan::Role;
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 
 pub(crate) use self::control::down;
 use self::control::{Request, Response};

@@ -9,7 +9,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_plan::node_names::NodeNames;
 use ordeal_plan::{Entry, Options, Schedule};
 use ordeal_run::nemesis::manual::CALM_MS;
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 use ordeal_system::{ExternalSystem, System};
 
 use super::control::{self, Request};

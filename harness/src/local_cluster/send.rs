@@ -22,7 +22,7 @@ use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
 use ordeal_output::secrets::mask;
 use ordeal_plan::node_names::NodeNames;
-use ordeal_system::external::encode_request;
+use ordeal_system::file::encode_request;
 use ordeal_system::op::{Client, Completion, Op};
 use ordeal_system::{ClientSetup, Routing, System};
 use ordeal_workload::by_hand::{Catalog, general_examples};

@@ -23,7 +23,7 @@ use ordeal_lab::{Lab, LabKind, NetChoice, ProxyLab, choose, disk, is_inside, ree
 use ordeal_output::progress::say;
 use ordeal_plan::headings::{FAULTS, STORE, SYSTEM};
 use ordeal_plan::node_names::NodeNames;
-use ordeal_system::external::FILE_NAME;
+use ordeal_system::file::FILE_NAME;
 use ordeal_system::{ExternalSystem, System};
 use signal_hook::iterator::Signals;
 

@@ -9,7 +9,7 @@ use ordeal_lab::clocks::Speed;
 use ordeal_plan::FaultKind::{Damage, Disk, Kill, Members, Packets, Partition, Pause, Power, Transfer};
 use ordeal_plan::{FaultKind, FaultSelection, KindSet, Options, ReadLevel, Start, Variation};
 use ordeal_run::request::RunRequest;
-use ordeal_system::external::SystemSummary;
+use ordeal_system::file::SystemSummary;
 use ordeal_workload::registry;
 
 use super::config::{Config, Profile};

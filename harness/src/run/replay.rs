@@ -12,7 +12,7 @@ use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{Diagnosis, Event, RunDir, RunState, Stall};
 use ordeal_results::verdict::histories::phase_ns;
 use ordeal_run::request::RunRequest;
-use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME};
+use ordeal_system::file::{FILE_NAME, UPGRADE_FILE_NAME};
 
 use super::sought::{Sought, missed};
 

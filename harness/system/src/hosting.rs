@@ -9,7 +9,7 @@ use ordeal_base::node_id::NodeId;
 use ordeal_lab::image::Image;
 
 use crate::Place;
-use crate::external::NodeProcess;
+use crate::file::NodeProcess;
 
 /// The surroundings in which a node runs. During an upgrade, they are those of the version that it starts next.
 pub trait Hosting: Sync {

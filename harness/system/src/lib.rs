@@ -12,9 +12,10 @@ pub mod build;
 mod capabilities;
 pub mod client_pause;
 mod clients;
+mod compose;
 mod diagnostic;
-pub mod external;
 pub mod faults;
+pub mod file;
 mod hosting;
 pub mod maelstrom;
 pub mod op;
@@ -38,18 +39,18 @@ use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveS
 use ordeal_history::{Call, Outcome};
 
 pub use self::capabilities::{Capabilities, Copies, Feature, NodeRole};
-pub use self::clients::{KeyValueClient, RoundRobin, Routing};
+pub use self::clients::adapters::{KeyValueClient, RoundRobin, Routing};
 pub use self::diagnostic::{Diagnostic, NodeAccess};
-pub use self::external::ExternalSystem;
+pub use self::file::ExternalSystem;
 pub use self::hosting::{Hosting, NodeSettings, ToleratedExits};
 pub use self::maelstrom::MaelstromSystem;
 pub use self::sdk::{Assertion, AssertionFailure, Assertions};
 pub use self::signals::FatalSignal;
 pub use self::startup::{Bootstrap, Provisioning, Readiness};
 pub use self::workloads::{WorkloadPrograms, Workloads};
-use crate::external::NodeProcess;
-use crate::external::jobs::JobSettings;
-use crate::external::states::RareState;
+use crate::file::NodeProcess;
+use crate::file::jobs::JobSettings;
+use crate::file::states::RareState;
 use crate::op::Client;
 use crate::sdk::Reporting;
 

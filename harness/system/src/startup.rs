@@ -10,7 +10,7 @@ use ordeal_base::node_id::NodeId;
 use ordeal_lab::clocks::Speed;
 
 use crate::Place;
-use crate::external::Condition;
+use crate::file::Condition;
 
 /// Fills the data directories of a system whose nodes do not start on empty ones.
 pub trait Provisioning: Sync {

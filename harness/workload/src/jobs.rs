@@ -4,7 +4,7 @@
 
 use anyhow::bail;
 use ordeal_history::check::Analysis;
-use ordeal_system::external::jobs;
+use ordeal_system::file::jobs;
 use ordeal_system::op::Op;
 
 use super::builtin::{Builtin, ConsistencyOptions};

@@ -151,7 +151,7 @@ fn a_cluster_in_namespaces_is_private_unless_it_is_shared() {
 fn the_ports_of_another_system_are_private_unless_they_are_shared() {
     let needs = [Need::KernelNetwork, Need::Program("redis-server"), Need::Program("redis-cli")];
     let Some(machine) = Machine::new().filter(|_| require(&needs)) else { return };
-    let preset = include_str!("../../../harness/system/src/external/presets/redis.toml");
+    let preset = include_str!("../../../harness/system/src/file/presets/redis.toml");
     fs::write(machine.dir.path("system.toml"), format!("publish = [\"6379\"]\n{preset}")).unwrap();
     for (flags, is_shared) in [("--system system.toml --nodes 1", false), ("--share", true)] {
         machine.up(flags);

@@ -45,10 +45,10 @@ fn the_manual_lists_every_check() {
 
 #[test]
 fn the_manual_lists_every_key_of_a_system_file() {
-    let source = read("harness/system/src/external/file.rs");
+    let source = read("harness/system/src/file/schema.rs");
     let fields = between(&source, "struct SystemFile {", "\n}");
-    let mut keys = captures(r"pub\(super\) (\w+):", fields);
-    for field in captures(r#"(?:skip|rename = "\w+")\)\]\s+pub\(super\) (\w+):"#, fields) {
+    let mut keys = captures(r"pub\(crate\) (\w+):", fields);
+    for field in captures(r#"(?:skip|rename = "\w+")\)\]\s+pub\(crate\) (\w+):"#, fields) {
         keys.remove(&field);
     }
     keys.extend(captures(r#"rename = "(\w+)""#, fields));
@@ -57,7 +57,7 @@ fn the_manual_lists_every_key_of_a_system_file() {
 
 #[test]
 fn the_manual_lists_every_key_of_a_role() {
-    let source = read("harness/system/src/external/roles.rs");
+    let source = read("harness/system/src/file/roles.rs");
     let mut keys = captures(r"(\w+): ", between(&source, "struct RoleTable {", "$("));
     keys.extend(captures(r"(\w+): ", between(&source, "\nrole_table! {", "\n}")));
     assert_tables_list("docs/systems.md", "Key of a role", &keys);

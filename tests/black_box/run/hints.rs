@@ -18,7 +18,7 @@ const PRINTED_BY: &[(&str, &[&str])] = &[
     ("client/src/wire", &["node"]),
     ("client/src", &["kv"]),
     ("harness/crash/src", &["crash-test"]),
-    ("harness/system/src/external/reconfigure", &["cluster"]),
+    ("harness/system/src/file/reconfigure", &["cluster"]),
     ("harness/results/src/verdict/rules", &["maelstrom"]),
     ("harness/src/cli/check", &["check"]),
     ("harness/src/cli/convert", &["convert"]),

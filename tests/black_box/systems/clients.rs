@@ -22,7 +22,7 @@ fn no_example_client_takes_a_truncated_reply_for_a_whole_one() {
         ("examples/http/http_client.py", "127.0.0.1:PORT 30000 linearizable", http),
         ("benches/systems/seaweedfs/seaweed_client.py", "serve 127.0.0.1 1 30000 true", http),
         ("examples/tickets/ticket_client.py", "127.0.0.1 PORT", "123\n"),
-        ("harness/system/src/external/example/client.py", "127.0.0.1 PORT 30000", "123\n"),
+        ("harness/system/src/file/example/client.py", "127.0.0.1 PORT 30000", "123\n"),
     ] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port().to_string();

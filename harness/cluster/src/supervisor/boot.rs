@@ -10,9 +10,9 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::text::quote_tail;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::machine::Root;
-use ordeal_system::external::child::Group;
-use ordeal_system::external::output::Output;
-use ordeal_system::external::{Condition, write_all};
+use ordeal_system::file::child::Group;
+use ordeal_system::file::output::Output;
+use ordeal_system::file::{Condition, write_all};
 use ordeal_system::{Place, Provisioning, Readiness, System, ToleratedExits};
 
 use super::policy::Event;

@@ -39,7 +39,7 @@ use ordeal_base::threads::{Lock, concurrently};
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::{LabKind, directory};
 use ordeal_output::waits::Waits;
-use ordeal_system::external::write_all;
+use ordeal_system::file::write_all;
 use ordeal_system::{MaelstromSystem, Readiness};
 
 use self::after_start::AfterStart;

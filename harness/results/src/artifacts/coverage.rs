@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ordeal_history::display::counted;
 use ordeal_lab::disk::DiskModel;
 use ordeal_plan::{FaultKind, KindSet, seconds};
-use ordeal_system::external::commands::Kind;
+use ordeal_system::file::commands::Kind;
 use ordeal_system::{Assertion, Assertions, NodeRole};
 use serde::{Deserialize, Serialize};
 

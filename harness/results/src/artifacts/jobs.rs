@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use ordeal_system::external::jobs::Promise;
+use ordeal_system::file::jobs::Promise;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};

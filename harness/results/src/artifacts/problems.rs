@@ -4,7 +4,7 @@ use ordeal_output::checks::{Checks, Conclusion};
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::signature::{normalize, symptom_of, with_loss, without_values};
 use ordeal_output::problem::{Problem, ProblemKind};
-use ordeal_system::external::commands;
+use ordeal_system::file::commands;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};

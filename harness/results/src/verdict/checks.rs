@@ -5,7 +5,7 @@ use ordeal_history::check::Observations;
 use ordeal_history::display::{counted, printable};
 use ordeal_output::checks::{Check, Checks};
 use ordeal_output::exit::Cause;
-use ordeal_system::external::commands::Kind;
+use ordeal_system::file::commands::Kind;
 
 use super::require::Required;
 use super::workload::RunCheck;

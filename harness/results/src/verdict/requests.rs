@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use ordeal_history::{Budget, History};
-use ordeal_system::external::commands::{Kind, WORKLOAD};
+use ordeal_system::file::commands::{Kind, WORKLOAD};
 
 use super::histories;
 use crate::artifacts::RunDir;

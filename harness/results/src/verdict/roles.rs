@@ -6,7 +6,7 @@ use ordeal_base::text::printable;
 use ordeal_history::History;
 use ordeal_plan::FaultKind;
 use ordeal_system::NodeRole;
-use ordeal_system::external::commands::Kind;
+use ordeal_system::file::commands::Kind;
 
 use super::Concluded;
 use super::weak::{MISSING_FAULTS, weakness};

@@ -12,8 +12,8 @@ use ordeal_base::node_id::NodeId;
 use ordeal_base::units::nanos;
 use ordeal_results::artifacts::RunDir;
 use ordeal_results::artifacts::jobs::JobEffect;
-use ordeal_system::external::excerpt;
-use ordeal_system::external::jobs::{EFFECTS_VARIABLE, effects_file};
+use ordeal_system::file::excerpt;
+use ordeal_system::file::jobs::{EFFECTS_VARIABLE, effects_file};
 use ordeal_system::sdk::tail::Tail;
 
 /// The workers are untrusted, so what is kept is bounded.

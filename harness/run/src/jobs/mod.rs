@@ -25,7 +25,7 @@ use ordeal_results::artifacts::RunDir;
 use ordeal_results::artifacts::jobs::{JOBS_VERSION, JobWait, JobsRecord, WaitEnd};
 use ordeal_results::verdict::jobs::EFFECTS_HINT;
 use ordeal_system::System;
-use ordeal_system::external::jobs::{EFFECTS_VARIABLE, JobSettings};
+use ordeal_system::file::jobs::{EFFECTS_VARIABLE, JobSettings};
 use ordeal_workload::Recording;
 
 use self::effects::Effects;

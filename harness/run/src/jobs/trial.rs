@@ -11,7 +11,7 @@ use ordeal_output::progress::Screen;
 use ordeal_plan::{Options, Settings};
 use ordeal_results::artifacts::RunDir;
 use ordeal_results::verdict;
-use ordeal_system::external::jobs::{Promise, WORKLOAD};
+use ordeal_system::file::jobs::{Promise, WORKLOAD};
 use ordeal_system::{ExternalSystem, System};
 use ordeal_workload::{Part, Workers, registry};
 

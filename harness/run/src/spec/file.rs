@@ -14,7 +14,7 @@ use ordeal_output::exit::Cause;
 use ordeal_output::failure::Failure;
 use ordeal_plan as plan;
 use ordeal_plan::{FaultKind, FaultSelection, KindSet, Options, Settings, WorkloadName};
-use ordeal_system::external::{InvalidFile, PRESETS, SetError, SystemSummary, jobs};
+use ordeal_system::file::{InvalidFile, PRESETS, SetError, SystemSummary, jobs};
 use ordeal_system::{Capabilities, ExternalSystem, System};
 use ordeal_workload::registry;
 use rand::seq::IndexedRandom;

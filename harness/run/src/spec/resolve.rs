@@ -456,7 +456,7 @@ fn draw_load(adapter: &dyn Adapter, options: &mut Options, has_given_rate: bool)
     let system = adapter.capabilities(&options.settings());
     if !has_given_rate && let Some(mut rng) = draw::generator_of(options, Variation::Rate) {
         let may_rise = !system.runs_commands
-            && options.settings().workload.as_str() != ordeal_system::external::jobs::WORKLOAD;
+            && options.settings().workload.as_str() != ordeal_system::file::jobs::WORKLOAD;
         let Settings { rate, time_ms, .. } = options.settings();
         let drawn = draw::rate(rate, may_rise, &mut rng);
         // A time limit says nothing about the length of the run.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use ordeal_crash::{COMMANDS, Commands, StoredTest};
 use ordeal_results::artifacts::{RunDir, RunState, Store, withheld};
 use ordeal_system::ExternalSystem;
-use ordeal_system::external::{FILE_NAME, UPGRADE_FILE_NAME};
+use ordeal_system::file::{FILE_NAME, UPGRADE_FILE_NAME};
 
 use crate::run::replay::REAL_TIME_DIR;
 

@@ -15,8 +15,8 @@ use ordeal_history::Verdict;
 use ordeal_history::check::Analysis;
 use ordeal_history::display::{counted, moment};
 use ordeal_system::ExternalSystem;
-pub use ordeal_system::external::commands::WORKLOAD;
-use ordeal_system::external::commands::{Kind, NO_CLIENT, TestCommand};
+pub use ordeal_system::file::commands::WORKLOAD;
+use ordeal_system::file::commands::{Kind, NO_CLIENT, TestCommand};
 use ordeal_system::op::{Completion, Op};
 use rand::seq::IndexedRandom;
 

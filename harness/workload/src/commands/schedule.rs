@@ -16,7 +16,7 @@ use ordeal_base::latch::Latch;
 use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::threads::{Lock, all_joined};
-use ordeal_system::external::commands::{Kind, TestCommand};
+use ordeal_system::file::commands::{Kind, TestCommand};
 use ordeal_system::op::Completion;
 use rand::RngExt;
 use rand::seq::SliceRandom;

@@ -8,9 +8,9 @@ use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_base::text::{printable, quote_tail};
 use ordeal_lab::clocks::Speed;
 use ordeal_output::secrets;
-use ordeal_system::external::child::{LineProcess, REPLY_TIMEOUT};
-use ordeal_system::external::output::Output;
-use ordeal_system::external::{child, excerpt};
+use ordeal_system::file::child::{LineProcess, REPLY_TIMEOUT};
+use ordeal_system::file::output::Output;
+use ordeal_system::file::{child, excerpt};
 
 use super::reply::{self, Init, Transition};
 

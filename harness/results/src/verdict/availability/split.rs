@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use ordeal_history::{Budget, History, Operation};
-use ordeal_system::external::commands;
+use ordeal_system::file::commands;
 use ordeal_system::op::call;
 
 use super::RequestLog;

@@ -1,8 +1,8 @@
 //! The rules of the check, on hand-written runs.
 
 use ordeal_plan::FaultKind;
-use ordeal_system::external::jobs::Promise;
-use ordeal_system::external::jobs::Promise::{AtLeastOnce, AtMostOnce, ExactlyOnce};
+use ordeal_system::file::jobs::Promise;
+use ordeal_system::file::jobs::Promise::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 use ordeal_system::op::{Op, Value};
 
 use super::*;

@@ -1,0 +1,243 @@
+//! A question or request to one node: a TCP exchange, an HTTP request, a command, a request to the client process,
+//! or a search of the node's log. Probes and admin steps have this one form.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use ordeal_base::node_id::NodeId;
+use ordeal_output::secrets;
+use ordeal_output::secrets::Foreign;
+use regex_lite::Regex;
+use serde_json::Value as Json;
+
+use super::attachment::Attachment;
+use super::child;
+use super::clients::Clients;
+use super::launch::Programs;
+use super::probe_spec::{Expected, Probe};
+use super::roles::Layout;
+use super::schema::{Builtin, SystemFile};
+use super::template::Scope;
+use crate::clients::Http;
+use crate::clients::http_request::HttpRequest;
+use crate::clients::socket::Socket;
+
+/// How long a TCP probe waits for more bytes once the reply has begun.
+const QUIET_TIME: Duration = Duration::from_millis(20);
+/// The same for a reply that has paused within a line, of which more is likely to come.
+const MID_LINE_QUIET_TIME: Duration = Duration::from_millis(200);
+const REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// The reply of a node that could be reached.
+pub(super) struct Reply {
+    pub(super) text: Foreign,
+    /// The HTTP status, exit status or answer, if it signals a failure.
+    failure: Option<String>,
+    expect: Option<Regex>,
+}
+
+impl Probe {
+    /// Renders the templates without contacting a node. Returns the names of the groups of `expect`.
+    pub(super) fn dry_run(&self, scope: &Scope<'_>) -> anyhow::Result<Vec<String>> {
+        for template in [&self.send, &self.body].into_iter().flatten() {
+            scope.render(template)?;
+        }
+        self.http_request(scope, None)?;
+        for pattern in [&self.log, &self.term].into_iter().flatten() {
+            pattern.regex(scope)?;
+        }
+        let expect = self.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
+        self.command.iter().try_for_each(|argv| scope.command(argv, &BTreeMap::new()).map(drop))?;
+        self.exec.iter().try_for_each(|argv| scope.words(argv).map(drop))?;
+        Ok(expect.iter().flat_map(|regex| regex.capture_names().flatten()).map(str::to_owned).collect())
+    }
+
+    /// Renders its HTTP request, if it has one. The `body` is rendered already.
+    fn http_request(&self, scope: &Scope<'_>, body: Option<String>) -> anyhow::Result<Option<HttpRequest>> {
+        let Some(path) = &self.http else { return Ok(None) };
+        let mut request = HttpRequest::new(scope.render(path)?, body);
+        if let Some(method) = &self.method {
+            request.set_method(&scope.render(method)?).context("`method`")?;
+        }
+        for (name, value) in &self.headers {
+            request.set_header(name, &scope.render(&value.0)?).context("`headers`")?;
+        }
+        Ok(Some(request))
+    }
+
+    /// Extracts the term from a reply.
+    pub(super) fn term(&self, scope: &Scope<'_>, reply: &Reply) -> Option<u64> {
+        number(self.term.as_ref()?.regex(scope).ok()?.captures(reply.text.unmasked())?.get(1)?.as_str())
+    }
+}
+
+/// Sends probes.
+#[derive(Clone, Copy)]
+pub(super) struct Prober<'a> {
+    pub(super) file: &'a SystemFile,
+    pub(super) layout: &'a Layout,
+    pub(super) attachment: &'a Attachment,
+    pub(super) programs: Programs<'a>,
+    pub(super) clients: Clients<'a>,
+}
+
+impl Prober<'_> {
+    /// Sends a probe to `node`, within its own time limit or else `timeout`. An error means that there was no
+    /// reply.
+    pub(super) fn run_probe(
+        &self,
+        probe: &Probe,
+        node: NodeId,
+        scope: &Scope<'_>,
+        timeout: Duration,
+    ) -> anyhow::Result<Reply> {
+        self.run_probe_through(&Ok, probe, node, scope, timeout)
+    }
+
+    /// Like [`Self::run_probe`]. `wrap` gives the probe's `command` other surroundings than those of the harness.
+    pub(super) fn run_probe_through(
+        &self,
+        wrap: &dyn Fn(Command) -> anyhow::Result<Command>,
+        probe: &Probe,
+        node: NodeId,
+        scope: &Scope<'_>,
+        timeout: Duration,
+    ) -> anyhow::Result<Reply> {
+        self.exchange(wrap, probe, node, scope, timeout).map_err(secrets::mask_error)
+    }
+
+    fn exchange(
+        &self,
+        wrap: &dyn Fn(Command) -> anyhow::Result<Command>,
+        probe: &Probe,
+        node: NodeId,
+        scope: &Scope<'_>,
+        timeout: Duration,
+    ) -> anyhow::Result<Reply> {
+        let timeout = probe.timeout.map_or(timeout, |own| own.0);
+        let expect = probe.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
+        let body = probe.body.as_ref().map(|body| scope.render(body)).transpose()?;
+        let on_host = probe.command.as_ref().map(|argv| wrap(scope.command(argv, &BTreeMap::new())?));
+        let command = on_host.or_else(|| {
+            probe
+                .exec
+                .as_ref()
+                .map(|argv| Ok(self.programs.exec_process(node, &scope.words(argv)?)?.wrapped()))
+        });
+        if let Some(command) = command {
+            let (status, text) = child::output(command?, timeout)?;
+            return Ok(Reply { text, failure: (!status.success()).then(|| status.to_string()), expect });
+        }
+        if let Some(function) = &probe.client {
+            let value = self.clients.query_client(node, function, body, timeout)?;
+            let failure = (value == Json::Bool(false)).then(|| "the client answered".to_owned());
+            return Ok(Reply {
+                text: Foreign::new(value.as_str().map_or_else(|| value.to_string(), str::to_owned)),
+                failure,
+                expect,
+            });
+        }
+        let ip =
+            self.layout.ip_of(node, self.attachment.hosts()?).context("the node is not in this cluster")?;
+        let address = SocketAddr::new(ip, scope.file.ports[probe.port()].get());
+        let socket = Socket::connect(address, Instant::now() + timeout);
+        let mut socket = socket.with_context(|| format!("connect to {address}"))?;
+        if let Some(request) = probe.http_request(scope, body)? {
+            let http = self.file.client.builtin.map_or(Socket::exchange as Http, Builtin::http);
+            let (status, body) =
+                http(&mut socket, &request).with_context(|| format!("http://{address}{}", request.path()))?;
+            let failure = (!(200..300).contains(&status)).then(|| format!("HTTP status {status}"));
+            return Ok(Reply { text: Foreign::new(String::from_utf8_lossy(&body)), failure, expect });
+        }
+        if let Some(request) = &probe.send {
+            socket.send(scope.render(request)?.as_bytes())?;
+        }
+        let mut reply = Reply { text: Foreign::default(), failure: None, expect };
+        let mut received = Vec::new();
+        let mut buffer = [0; 4096];
+        let deadline = socket.deadline();
+        while reply.check().is_err() && received.len() < REPLY_BYTES_MAX {
+            match socket.read(&mut buffer) {
+                Err(error) if received.is_empty() => return Err(error).context(format!("read {address}")),
+                Ok(0) | Err(_) => break,
+                Ok(count) => received.extend(&buffer[..count]),
+            }
+            reply.text = Foreign::new(String::from_utf8_lossy(&received));
+            let quiet_time = if received.ends_with(b"\n") { QUIET_TIME } else { MID_LINE_QUIET_TIME };
+            socket.set_deadline(deadline.min(Instant::now() + quiet_time));
+        }
+        Ok(reply)
+    }
+}
+
+impl Reply {
+    /// Checks that the reply is positive. Groups named `node` and `leader` must capture the same text.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        self.check_status()?;
+        let Some(expect) = &self.expect else { return Ok(()) };
+        let matches = expect.captures(self.text.unmasked()).is_some_and(|found| {
+            let pair = found.name("node").zip(found.name("leader"));
+            pair.is_none_or(|(node, leader)| node.as_str() == leader.as_str())
+        });
+        ensure!(
+            matches,
+            "the reply {} does not match {:?}",
+            self.text.excerpt(),
+            secrets::mask(expect.as_str())
+        );
+        Ok(())
+    }
+
+    /// Returns why [`Reply::check`] fails, without quoting the reply.
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.check().err()?;
+        Some(self.failure.as_deref().unwrap_or("the reply does not match `expect`"))
+    }
+
+    /// Checks the status alone, unless that is all that the probe looks at.
+    pub(super) fn check_answered(&self) -> anyhow::Result<()> {
+        if self.expect.is_some() { self.check_status() } else { Ok(()) }
+    }
+
+    /// Adds what the named groups of `expect` captured to the variables.
+    pub(super) fn bind<'a>(&self, scope: Scope<'a>) -> Scope<'a> {
+        let Some((expect, found)) =
+            self.expect.as_ref().and_then(|it| Some((it, it.captures(self.text.unmasked())?)))
+        else {
+            return scope;
+        };
+        let text = |name| found.name(name).map_or("", |group| group.as_str());
+        expect.capture_names().flatten().fold(scope, |scope, name| scope.with(name, text(name)))
+    }
+
+    /// Returns the number in the first group of `expect` or, without one, in the whole reply.
+    pub(super) fn number(&self) -> Option<u64> {
+        self.check_status().ok()?;
+        match &self.expect {
+            Some(expect) => number(expect.captures(self.text.unmasked())?.get(1)?.as_str()),
+            None => number(self.text.unmasked().trim()),
+        }
+    }
+
+    fn check_status(&self) -> anyhow::Result<()> {
+        self.failure.as_ref().map_or(Ok(()), |failure| anyhow::bail!("{failure}: {}", self.text.excerpt()))
+    }
+}
+
+impl Expected {
+    pub(super) fn regex(&self, scope: &Scope<'_>) -> anyhow::Result<Regex> {
+        match self {
+            Expected::Fixed(regex) => Ok(regex.clone()),
+            Expected::Template(template) => scope.pattern(template),
+        }
+    }
+}
+
+/// Parses a number that is decimal or starts with `0x`.
+pub(super) fn number(digits: &str) -> Option<u64> {
+    digits.strip_prefix("0x").map_or_else(|| digits.parse(), |hex| u64::from_str_radix(hex, 16)).ok()
+}
