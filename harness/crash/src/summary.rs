@@ -131,7 +131,7 @@ impl Summary {
     /// Notes a gap in a test that still has a verdict.
     pub(super) fn note_weakness(&mut self, kind: &str, reason: impl Into<String>, hint: &str) {
         if self.weak.iter().all(|existing| existing.kind != kind) {
-            self.weak.push(Weakness { kind: kind.to_owned(), reason: reason.into(), hint: hint.to_owned() });
+            self.weak.push(Weakness::new(kind, reason, hint));
         }
     }
 

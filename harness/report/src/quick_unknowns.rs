@@ -24,9 +24,9 @@ pub fn name_unrecognized_error(weaknesses: &mut [Weakness], summary: &Summary) {
     }
     let Ok(listing) = Listing::of_run(&summary.run_dir()) else { return };
     if let Some(error) = frequent_error(&listing.entries(), summary.settings.op_timeout_ms) {
-        weakness.reason += &format!("; many were unknown after: {error}");
-        "answering `fail` in the client, if that error means that nothing was done"
-            .clone_into(&mut weakness.hint);
+        let reason = format!("{}; many were unknown after: {error}", weakness.reason);
+        let hint = "answering `fail` in the client, if that error means that nothing was done";
+        *weakness = Weakness::new(Weakness::FEW_OPERATIONS, reason, hint);
     }
 }
 

@@ -154,7 +154,7 @@ fn next_step(run: &RunResult, coverage: &Coverage, episodes: &Episodes) -> &'sta
     if run.summary.settings.faults.is_empty() {
         "run it with faults"
     } else if episodes.missed.iter().any(had_no_turn) {
-        "try --time auto, which gives every episode a turn, and then `ordeal nightly`"
+        "try `ordeal run --time auto`, which gives every episode a turn, and then `ordeal nightly`"
     } else if !counts_states && coverage.assertions.is_empty() {
         "count rare states, such as compactions (docs/faults.md#rare-states), and run `ordeal nightly`"
     } else {

@@ -75,7 +75,7 @@ pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
         output.json = args.json;
         let request = resolver.cluster_request(nodes)?;
         check_machine().map_err(set_up_error)?;
-        return execute_request(request, &output, |summary| summary);
+        return execute_request(request, &output, None);
     }
     // No program may start before the sandbox, not even the one that prints a version.
     if !lab::is_inside() && resolver.commands()?.is_none() {

@@ -12,13 +12,13 @@ use ordeal_history::display::shell_word;
 use ordeal_output::progress::say;
 use ordeal_plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number};
 use ordeal_plan::{FaultKind, FaultSelection, FaultSupport, KEYS_MAX, Options, Strategy, WorkloadName};
+use ordeal_results::artifacts::{Hint, Suggestion};
 use ordeal_run::request::RunRequest;
 use ordeal_system::maelstrom::check_executable;
 use ordeal_workload::registry;
 
 use super::run::{Output, execute_request};
 use super::{CommandResult, Failure, StoreArgs, set_up_error, usage_error};
-use crate::run::hint;
 
 const EXAMPLES: &str = "Examples:
   ordeal maelstrom test -w echo --bin ./node --node-count 1 --time-limit 10
@@ -119,7 +119,7 @@ pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &Maelstrom
         let mut request = RunRequest { faults: Some(faults), ..RunRequest::of(flags.clone()) };
         request.options.seed = args.seed.map(|seed| seed.wrapping_add(number));
         let request = request.load(args.store.store.clone())?;
-        let code = execute_request(request, &args.output, |text| args.reword_hints(&text))?;
+        let code = execute_request(request, &args.output, Some(&|suggestion| args.spell(suggestion)))?;
         if code != ExitCode::SUCCESS {
             return Ok(code);
         }
@@ -128,14 +128,17 @@ pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &Maelstrom
 }
 
 impl TestArgs {
-    fn reword_hints(&self, text: &str) -> String {
-        hint::rewrite(text, |flag, value| match (flag, value) {
-            ("time", Some("auto")) => format!("--time-limit {}", self.time_limit * hint::AUTO_FACTOR as f64),
-            ("time", Some(time)) => format!("--time-limit {}", time.trim_end_matches('s')),
-            ("time", None) => "--time-limit".to_owned(),
-            ("faults", None) => "--nemesis".to_owned(),
-            _ => format!("`ordeal run --schedule RUN/schedule --{flag} {}`", value.unwrap_or("...")),
-        })
+    /// Returns this command's words for a setting of a run.
+    fn spell(&self, suggestion: &Suggestion) -> String {
+        match suggestion {
+            Suggestion::AutoTime => format!("--time-limit {}", self.time_limit * Hint::AUTO_FACTOR as f64),
+            Suggestion::Time(Some(seconds)) => format!("--time-limit {seconds}"),
+            Suggestion::Time(None) => "--time-limit".to_owned(),
+            Suggestion::Faults => "--nemesis".to_owned(),
+            Suggestion::Flag { name, value } => {
+                format!("`ordeal run --schedule RUN/schedule --{name} {}`", value.as_deref().unwrap_or("..."))
+            }
+        }
     }
 
     /// Returns the settings without the seed, and the fault kinds.

@@ -8,12 +8,13 @@ use clap::Args;
 use ordeal_base::rng::fresh_seed;
 use ordeal_cluster::observe::memory::Memories;
 use ordeal_lab::NetChoice;
+use ordeal_output::exit::Cause;
 use ordeal_output::progress::{Screen, explain, say};
 use ordeal_plan::maelstrom::Parameters;
 use ordeal_plan::node_names::NodeNames;
 use ordeal_plan::{Options, Schedule};
 use ordeal_report::text;
-use ordeal_results::artifacts::RunResult;
+use ordeal_results::artifacts::{RunResult, Suggestion};
 use ordeal_run::keep_up::Finished;
 use ordeal_run::request::RunFlags;
 use ordeal_run::spec;
@@ -75,6 +76,9 @@ pub(super) struct Output {
     verbose: bool,
 }
 
+/// Returns a command's words for a setting of a run.
+type Spelling<'a> = &'a dyn Fn(&Suggestion) -> String;
+
 pub(super) fn execute(args: &RunArgs) -> CommandResult {
     let (request, store) = (&args.request.0, args.store.store.clone());
     if let Some(dir) = args.keep_up.dir()
@@ -83,7 +87,7 @@ pub(super) fn execute(args: &RunArgs) -> CommandResult {
         return execute_and_keep_up(request.load(store)?, &args.output, &dir);
     }
     if request.scenario.is_empty() {
-        return execute_request(request.load(store)?, &args.output, |summary| summary);
+        return execute_request(request.load(store)?, &args.output, None);
     }
     let options = ScenarioOptions {
         scenarios: scenarios::named(&request.scenario)?,
@@ -97,11 +101,11 @@ pub(super) fn execute(args: &RunArgs) -> CommandResult {
     if args.output.dry_run { scenarios::dry_run(&options) } else { scenarios::run(&options) }
 }
 
-/// Resolves and executes a test. `reword` adapts the hints in the summary to the flags of another command.
+/// Resolves and executes a test. Another command than `run` gives its `spelling` for the hints.
 pub(super) fn execute_request(
     request: LoadedRequest,
     output: &Output,
-    reword: impl Fn(String) -> String,
+    spelling: Option<Spelling<'_>>,
 ) -> CommandResult {
     if let Some(code) = delegate(&request.options()).map_err(set_up_error)? {
         return Ok(ExitCode::from(code));
@@ -119,7 +123,7 @@ pub(super) fn execute_request(
     }
     match execute_spec(&spec).map_err(set_up_error)? {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),
-        Ended::Here(mut result) => finish(&spec, &mut result, output, reword),
+        Ended::Here(mut result) => finish(&spec, &mut result, output, spelling),
     }
 }
 
@@ -138,7 +142,7 @@ fn execute_and_keep_up(request: LoadedRequest, output: &Output, dir: &Path) -> C
     };
     let Finished { mut result, kept } =
         spec.run_and_keep_up(choice, &Screen::new(), dir.path()).map_err(set_up_error)?;
-    let code = finish(&spec, &mut result, output, |summary| summary)?;
+    let code = finish(&spec, &mut result, output, None)?;
     match kept {
         Some(kept) => {
             // The run has its verdict, whatever becomes of the cluster.
@@ -181,15 +185,32 @@ fn finish(
     spec: &TestSpec,
     result: &mut RunResult,
     output: &Output,
-    reword: impl Fn(String) -> String,
+    spelling: Option<Spelling<'_>>,
 ) -> CommandResult {
     crate::run::real_time::replay_failure(result, spec);
     crate::run::child::write_own_cpu_time(&spec.guidance);
     if output.json {
         return print_json(&result.json(), result.summary.exit);
     }
-    let summary = if output.verbose { text::result(result) } else { text::brief(result) };
-    print(&reword(summary), result.summary.exit)
+    if let Some(spell) = spelling
+        && let Some(coverage) = &mut result.coverage
+    {
+        for weakness in &mut coverage.weak {
+            weakness.hint = weakness.hint_spelled(spell);
+        }
+        if let Some(hint) = &mut coverage.hint {
+            *hint = format!("try {}", spell(&Suggestion::AutoTime));
+        }
+    }
+    let mut summary = if output.verbose { text::result(result) } else { text::brief(result) };
+    // The reason why a check was not made may suggest flags too.
+    if spelling.is_some() && result.summary.exit == Cause::Undecided.code() {
+        summary.insert_str(
+            0,
+            "note: `ordeal run --schedule RUN/schedule` takes any flag that is suggested below\n",
+        );
+    }
+    print(&summary, result.summary.exit)
 }
 
 /// Chooses the seed and the adapter, and resolves a test.

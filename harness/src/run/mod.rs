@@ -5,7 +5,6 @@
 
 pub(crate) mod child;
 pub(crate) mod crash_request;
-pub(crate) mod hint;
 pub(crate) mod names;
 pub(crate) mod preflight;
 pub(crate) mod real_time;

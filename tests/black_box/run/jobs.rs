@@ -77,7 +77,7 @@ fn the_wait_for_a_stuck_queue_is_on_the_clocks_of_the_nodes() {
     example.write("none", "set time 2s\nset speed 20\n");
     let mut command = example.command("run --system . --schedule none --set bug=stall --set idle_timeout=5m");
     // A replay at speed 1 would wait for the whole five minutes.
-    execute(command.env("ORDEAL_SKIP_REPLAY", "all")).exits(10);
+    execute(command.arg(r#"--guidance={"skipped_replays": "all"}"#)).exits(10);
     assert!(latest(&example, "jobs.json")["wait"]["idle_timeout_ms"].as_u64().unwrap() < 300_000);
     assert_eq!(signature(&example), "violation: stuck queue");
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
 use super::{FaultTable, RunDir, SpeedRecord, StallCounts, StoreError};
+use super::{Hint, Suggestion};
 
 const COVERAGE: &str = "coverage.json";
 
@@ -221,13 +222,28 @@ pub struct Weakness {
     pub kind: String,
     /// The facts.
     pub reason: String,
-    /// The flags that would help.
+    /// What would help, in the words of `ordeal run`.
     pub hint: String,
+    /// The same with its settings, if it names any. Earlier releases did not store them.
+    #[serde(default, skip_serializing_if = "Hint::has_no_settings")]
+    hint_parts: Hint,
 }
 
 impl Weakness {
     /// The kind of a run in which few operations completed.
     pub const FEW_OPERATIONS: &str = "few-operations";
+
+    pub fn new(kind: &str, reason: impl Into<String>, hint: impl Into<Hint>) -> Weakness {
+        let hint = hint.into();
+        let text = hint.to_string();
+        let hint_parts = if hint.has_no_settings() { Hint::default() } else { hint };
+        Weakness { kind: kind.to_owned(), reason: reason.into(), hint: text, hint_parts }
+    }
+
+    /// Returns its hint for a command that has other words for the settings of a run.
+    pub fn hint_spelled(&self, spell: impl Fn(&Suggestion) -> String) -> String {
+        if self.hint_parts.has_no_settings() { self.hint.clone() } else { self.hint_parts.spelled(spell) }
+    }
 }
 
 impl CommandCounts {

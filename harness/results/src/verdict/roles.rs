@@ -9,8 +9,9 @@ use ordeal_system::NodeRole;
 use ordeal_system::file::commands::Kind;
 
 use super::Concluded;
-use super::weak::{MISSING_FAULTS, weakness};
-use crate::artifacts::{Coverage, FaultSpan, FaultTable, Weakness, spans};
+use super::weak::MISSING_FAULTS;
+use crate::artifacts::{Coverage, FaultSpan, FaultTable, Suggestion, Weakness, spans};
+use crate::hint;
 
 /// Almost nothing ran during the faults if fewer operations than this began, and fewer ended.
 const OPERATIONS_MIN: u64 = 3;
@@ -47,20 +48,24 @@ pub(super) fn count_stalls(coverage: &mut Coverage, run: &Concluded) {
     }
 }
 
-pub(super) fn spared_roles(coverage: &Coverage, time: &str) -> Option<Weakness> {
+pub(super) fn spared_roles(coverage: &Coverage, time: &Suggestion) -> Option<Weakness> {
     let names = names_where(coverage, |role| coverage.by_role.has_spared(role))?;
     let hint = match coverage.episodes.is_empty() {
-        true => "a fault for each role, or `faults = []` for one that is not under test".to_owned(),
-        false => format!("{time}, or `faults = []` for a role that is not under test"),
+        true => hint!["a fault for each role, or `faults = []` for one that is not under test"],
+        false => hint![time, ", or `faults = []` for a role that is not under test"],
     };
-    Some(weakness(MISSING_FAULTS, format!("no fault hit {names}"), hint))
+    Some(Weakness::new(MISSING_FAULTS, format!("no fault hit {names}"), hint))
 }
 
-pub(super) fn idle_faults(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
-    let more = if coverage.commands.is_some() { "shorter commands" } else { "a higher --rate" };
-    let hint = format!("more --clients, {more}, or {time}");
+pub(super) fn idle_faults(coverage: &Coverage, run: &Concluded, time: &Suggestion) -> Option<Weakness> {
+    let more = if coverage.commands.is_some() {
+        hint!["shorter commands"]
+    } else {
+        hint!["a higher ", Suggestion::flag("rate")]
+    };
+    let hint = hint!["more ", Suggestion::flag("clients"), ", ", more, ", or ", time];
     if let Some(names) = names_where(coverage, |role| coverage.by_role.was_idle(role)) {
-        return Some(weakness(
+        return Some(Weakness::new(
             Weakness::FEW_OPERATIONS,
             format!("no operation ran during the faults of {names}"),
             hint,
@@ -79,7 +84,7 @@ pub(super) fn idle_faults(coverage: &Coverage, run: &Concluded, time: &str) -> O
     };
     let count: u64 = std::cmp::max(within(&times.began), within(&times.ended));
     (count < OPERATIONS_MIN).then(|| {
-        weakness(
+        Weakness::new(
             Weakness::FEW_OPERATIONS,
             format!("almost nothing ran during the faults: {count} operations"),
             hint,

@@ -9,9 +9,8 @@ use ordeal_history::{History, Outcome};
 use ordeal_output::problem::{Problem, ProblemKind};
 
 use super::full_stop;
-use super::weak::weakness;
 use crate::artifacts::{
-    Coverage, Event, FaultSpan, RunResult, RunVerdict, SpeedRecord, StoreError, Weakness, spans,
+    Coverage, Event, FaultSpan, RunResult, RunVerdict, SpeedRecord, StoreError, Suggestion, Weakness, spans,
 };
 
 /// The shortest real failover that a suggestion leads to. Below it, scheduling delays begin to cause elections.
@@ -95,7 +94,7 @@ fn unrest(factor: u32, leader_changes: usize, (unknown, ended): (usize, usize)) 
         return None;
     };
     let reason = format!("speed {factor} is too high for this machine: {evidence} before any fault");
-    Some(weakness("speed-too-high", reason, format!("--speed {}", (factor / 2).max(1))))
+    Some(Weakness::new("speed-too-high", reason, Suggestion::value("speed", (factor / 2).max(1))))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Selects the stalls that may have caused a failure, and reports a weakness if stalls had no effect.
 
-use super::weak::{SKIPPED_FAULTS, weakness};
-use crate::artifacts::{Coverage, Stall, Weakness};
+use super::weak::SKIPPED_FAULTS;
+use crate::artifacts::{Coverage, Stall, Suggestion, Weakness};
+use crate::hint;
 
 const SUSPECTS_MAX: usize = 5;
 /// How long before the window of a diagnosis a stall may have ended.
@@ -32,18 +33,30 @@ pub(crate) fn suspects(stalls: impl Iterator<Item = Stall>, from_ns: u64, until_
 pub(super) fn missing_stalls(coverage: &Coverage) -> Option<Weakness> {
     let stalls = coverage.stalls.as_ref()?;
     let (reason, hint) = match stalls.refused.first() {
-        Some(reason) if stalls.count == 0 => (format!("no stalls in {reason}"), "a run without stalls"),
+        Some(reason) if stalls.count == 0 => {
+            (format!("no stalls in {reason}"), hint!["a run without stalls"])
+        }
         _ if !stalls.unmatched.is_empty() => (
             format!("no function matches {}", stalls.unmatched.join(", ")),
-            "a name from stalls.jsonl of a run without --stall-at; inlined functions have none",
+            hint![
+                "a name from stalls.jsonl of a run without ",
+                Suggestion::flag("stall-at"),
+                "; inlined functions have none"
+            ],
         ),
         _ if stalls.count == 0 && stalls.python_processes == 0 => (
             "no thread was stalled".to_owned(),
-            "a longer --time, a --stall-at that matches a function which runs, or a role that allows `pause`",
+            hint![
+                "a longer ",
+                Suggestion::Time(None),
+                ", a ",
+                Suggestion::flag("stall-at"),
+                " that matches a function which runs, or a role that allows `pause`"
+            ],
         ),
         _ => return None,
     };
-    Some(weakness(SKIPPED_FAULTS, reason, hint))
+    Some(Weakness::new(SKIPPED_FAULTS, reason, hint))
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use ordeal_system::NodeRole;
 
 use super::Concluded;
 use crate::artifacts::fault_log::LoggedKinds;
-use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
+use crate::artifacts::{Coverage, Event, Operations, Suggestion, Summary, Weakness};
+use crate::hint;
 
 /// The smallest share of operations that must complete, in percent. Followers may refuse most of the others.
 const COMPLETED_PERCENT_MIN: usize = 15;
@@ -56,9 +57,9 @@ pub struct ExpectedStates {
 
 pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Vec<Weakness> {
     let time = &match has_drawn_episodes(run) && !expected.is_time_auto {
-        true => "--time auto".to_owned(),
+        true => Suggestion::AutoTime,
         false => {
-            format!("--time {}s", (3 * run.result.summary.settings.time_ms).min(TIME_MS_MAX).div_ceil(1_000))
+            Suggestion::Time(Some((3 * run.result.summary.settings.time_ms).min(TIME_MS_MAX).div_ceil(1_000)))
         }
     };
     let failover = no_failover(coverage, run, time).filter(|_| expected.fails_over);
@@ -131,15 +132,15 @@ fn has_drawn_episodes(run: &Concluded) -> bool {
     run.plan.entries.iter().any(Entry::is_untimed_episode)
 }
 
-fn missing_episodes(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
+fn missing_episodes(coverage: &Coverage, run: &Concluded, time: &Suggestion) -> Option<Weakness> {
     let mut names =
         BTreeSet::from_iter(run.plan.entries.iter().filter_map(|entry| Some(entry.episode()?.name.clone())));
     names.retain(|name| coverage.episodes.iter().all(|episode| episode.name != *name));
     let names = Vec::from_iter(names).join(", ");
-    (!names.is_empty()).then(|| weakness(MISSING_FAULTS, format!("no time for {names}"), time))
+    (!names.is_empty()).then(|| Weakness::new(MISSING_FAULTS, format!("no time for {names}"), time))
 }
 
-fn no_failover(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
+fn no_failover(coverage: &Coverage, run: &Concluded, time: &Suggestion) -> Option<Weakness> {
     if coverage.failovers + coverage.leader_changes > 0 {
         return None;
     }
@@ -156,13 +157,13 @@ fn no_failover(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakn
     let (failover_s, probe) =
         ((2 * longest_ms).div_ceil(1_000).max(1), if has_probe { "" } else { ", a [leader] probe" });
     let flags = match coverage.episodes.is_empty() {
-        true => "longer faults".to_owned(),
-        false => format!("{time}, --failover {failover_s}s"),
+        true => hint!["longer faults"],
+        false => hint![time, ", ", Suggestion::value("failover", format!("{failover_s}s"))],
     };
-    Some(weakness(
+    Some(Weakness::new(
         "no-failover",
         format!("no failover, although {victim} was gone for up to {}", seconds(longest_ms / 100 * 100)),
-        format!("{flags}{probe}, or `fails_over = false` in the system file"),
+        hint![flags, probe, ", or `fails_over = false` in the system file"],
     ))
 }
 
@@ -170,7 +171,7 @@ fn missing_faults(
     coverage: &Coverage,
     expected: &Expected,
     summary: &Summary,
-    time: &str,
+    time: &Suggestion,
 ) -> Option<Weakness> {
     let kinds = expected.kinds.filter(|kind| !coverage.verified_kinds().can_inject(kind));
     if kinds.is_empty() {
@@ -179,11 +180,11 @@ fn missing_faults(
     let names = kinds.names();
     let were_skipped = kinds.difference(LoggedKinds::read(&summary.run_dir()).all()).is_empty();
     let hint = if were_skipped || coverage.episodes.is_empty() {
-        "`ordeal show`, which says why they were skipped, and a longer --time".to_owned()
+        hint!["`ordeal show`, which says why they were skipped, and a longer ", Suggestion::Time(None)]
     } else {
-        format!("{time}, or --first {}", names.join(","))
+        hint![time, ", or ", Suggestion::value("first", names.join(","))]
     };
-    Some(weakness(MISSING_FAULTS, format!("never injected: {kinds}"), hint))
+    Some(Weakness::new(MISSING_FAULTS, format!("never injected: {kinds}"), hint))
 }
 
 fn skipped_faults(coverage: &Coverage) -> Option<Weakness> {
@@ -196,50 +197,54 @@ fn skipped_faults(coverage: &Coverage) -> Option<Weakness> {
     if !others.is_empty() {
         reason += &format!("; and {} more", others.len());
     }
-    Some(weakness(SKIPPED_FAULTS, reason, "other times or nodes for those lines of the schedule"))
+    Some(Weakness::new(SKIPPED_FAULTS, reason, "other times or nodes for those lines of the schedule"))
 }
 
 /// A built-in episode tries a goal that a correct system may refuse, but the user's own is the point of the test.
-fn unreached_episodes(coverage: &Coverage, expected: &Expected, time: &str) -> Option<Weakness> {
+fn unreached_episodes(coverage: &Coverage, expected: &Expected, time: &Suggestion) -> Option<Weakness> {
     let describe = |name: &&str| {
         let turns = Vec::from_iter(coverage.episodes.iter().filter(|episode| episode.name == *name));
         let first = turns.first().filter(|_| turns.iter().all(|turn| !turn.reached))?;
         Some(format!("{name} ({})", first.missing.as_deref().unwrap_or("it injected no fault")))
     };
     let unreached = Vec::from_iter(expected.own_episodes.iter().filter_map(describe)).join(", ");
-    let hint = format!("{time} or shorter waits if it ran out of time; coverage.json has its steps");
+    let hint = hint![time, " or shorter waits if it ran out of time; coverage.json has its steps"];
     (!unreached.is_empty())
-        .then(|| weakness("unreached-episodes", format!("never reached: {unreached}"), hint))
+        .then(|| Weakness::new("unreached-episodes", format!("never reached: {unreached}"), hint))
 }
 
-fn unreached_states(coverage: &Coverage, expected: &ExpectedStates, time: &str) -> Option<Weakness> {
+fn unreached_states(coverage: &Coverage, expected: &ExpectedStates, time: &Suggestion) -> Option<Weakness> {
     let is_unreached = |name: &&str| coverage.states.get(*name).is_none_or(|count| count.under_faults == 0);
     let mut names = Vec::from_iter(expected.names.iter().map(String::as_str).filter(is_unreached));
     if expected.installation && coverage.snapshots_installed == Some(0) {
         names.push("snapshot installation");
     }
     let hint =
-        format!("{time}, or settings that make it more frequent; docs/faults.md#rare-states explains them");
+        hint![time, ", or settings that make it more frequent; docs/faults.md#rare-states explains them"];
     (!names.is_empty()).then(|| {
-        weakness("unreached-states", format!("never seen under a fault: {}", names.join(", ")), hint)
+        Weakness::new("unreached-states", format!("never seen under a fault: {}", names.join(", ")), hint)
     })
 }
 
 fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {
     (!coverage.unfired_triggers.is_empty()).then(|| {
         let reason = format!("never fired: {}", coverage.unfired_triggers.join("; "));
-        weakness(SKIPPED_FAULTS, reason, "an event from the run's observations.jsonl, or a longer --time")
+        Weakness::new(
+            SKIPPED_FAULTS,
+            reason,
+            hint!["an event from the run's observations.jsonl, or a longer ", Suggestion::Time(None)],
+        )
     })
 }
 
-fn unfinished_drivers(coverage: &Coverage, time: &str) -> Option<Weakness> {
+fn unfinished_drivers(coverage: &Coverage, time: &Suggestion) -> Option<Weakness> {
     let commands = coverage.commands.as_ref()?;
     let names = commands.unfinished(|kind| !kind.is_check()).join(", ");
     if names.is_empty() {
         return None;
     }
-    let hint = format!("{time}, or a longer `timeout` in [commands]");
-    Some(weakness(Weakness::FEW_OPERATIONS, format!("{}: {names}", commands.lack()), hint))
+    let hint = hint![time, ", or a longer `timeout` in [commands]"];
+    Some(Weakness::new(Weakness::FEW_OPERATIONS, format!("{}: {names}", commands.lack()), hint))
 }
 
 fn failed_actions(coverage: &Coverage) -> Option<Weakness> {
@@ -254,13 +259,13 @@ fn failed_actions(coverage: &Coverage) -> Option<Weakness> {
         return None;
     }
     let hint = "to correct it in [actions]; `ordeal logs` has each try";
-    Some(weakness("failed-actions", printable(&reasons.join("; ")), hint))
+    Some(Weakness::new("failed-actions", printable(&reasons.join("; ")), hint))
 }
 
 fn early_commands(coverage: &Coverage) -> Option<Weakness> {
     let hint = "a health check that passes after the set-up, or a longer `start_timeout`";
     let reason = "the commands began before set-up was complete";
-    coverage.commands.as_ref()?.began_early.then(|| weakness("early-commands", reason, hint))
+    coverage.commands.as_ref()?.began_early.then(|| Weakness::new("early-commands", reason, hint))
 }
 
 fn closed_client_port(coverage: &Coverage) -> Option<Weakness> {
@@ -268,7 +273,7 @@ fn closed_client_port(coverage: &Coverage) -> Option<Weakness> {
     (!roles.is_empty()).then(|| {
         let reason =
             format!("clients were sent to {roles}, where nothing listens on the inherited client port");
-        weakness("closed-client-port", reason, "`ports = {}` for a role that serves no clients")
+        Weakness::new("closed-client-port", reason, "`ports = {}` for a role that serves no clients")
     })
 }
 
@@ -280,27 +285,30 @@ fn no_victim(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
     let has_no_victim = are_all_spared && summary.faults.iter().all(|count| count.verified == 0);
     (coverage.commands.is_some() && !kinds.is_empty() && has_no_victim).then(|| {
         let hint = "`faults = [\"kill\"]` for a service that has commands, which is otherwise spared";
-        weakness(SKIPPED_FAULTS, "no fault was injected", hint)
+        Weakness::new(SKIPPED_FAULTS, "no fault was injected", hint)
     })
 }
 
 fn unconfirmed_restart(coverage: &Coverage) -> Option<Weakness> {
-    let hint = "--faults power, and check that a node keeps all its files in its data directory";
-    Some(weakness("unconfirmed-restart", coverage.audit.as_ref()?.unconfirmed.clone()?, hint))
+    let hint = hint![
+        Suggestion::value("faults", "power"),
+        ", and check that a node keeps all its files in its data directory"
+    ];
+    Some(Weakness::new("unconfirmed-restart", coverage.audit.as_ref()?.unconfirmed.clone()?, hint))
 }
 
-fn short_episodes(coverage: &Coverage, time: &str) -> Option<Weakness> {
+fn short_episodes(coverage: &Coverage, time: &Suggestion) -> Option<Weakness> {
     let (short, all) = (coverage.episodes_cut_short, coverage.episodes.len() as u64);
     // The end of the run cuts one short.
     (short > 1 && 2 * short >= all)
-        .then(|| weakness(MISSING_FAULTS, format!("{short} of {all} episodes ran out of time"), time))
+        .then(|| Weakness::new(MISSING_FAULTS, format!("{short} of {all} episodes ran out of time"), time))
 }
 
 fn few_operations(
     operations: Operations,
     settings: &Settings,
     lowest_rate: Option<u64>,
-    time: &str,
+    time: &Suggestion,
 ) -> Option<Weakness> {
     let Operations { completed, failed, unknown } = operations;
     let (sent, requested) =
@@ -308,20 +316,21 @@ fn few_operations(
     let is_few = 100 * completed < COMPLETED_PERCENT_MIN * sent
         || unknown > completed
         || (completed < COMPLETED_MIN && 2 * (completed as u64) < requested);
+    let timeout = Suggestion::value("op-timeout", format!("{}ms", 3 * settings.op_timeout_ms));
     let hint = match (unknown > failed, lowest_rate) {
-        (true, Some(rate)) => format!("--op-timeout {}ms --rate {rate}", 3 * settings.op_timeout_ms),
-        (true, None) => format!("--op-timeout {}ms", 3 * settings.op_timeout_ms),
+        (true, Some(rate)) => hint![timeout, " and ", Suggestion::value("rate", rate)],
+        (true, None) => hint![timeout],
         (false, _) => {
-            format!("{time}, or fewer kinds in --faults")
+            hint![time, ", or fewer kinds in ", Suggestion::Faults]
         }
     };
     is_few.then(|| {
-        weakness(Weakness::FEW_OPERATIONS, format!("only {completed} of {sent} operations completed"), hint)
+        Weakness::new(
+            Weakness::FEW_OPERATIONS,
+            format!("only {completed} of {sent} operations completed"),
+            hint,
+        )
     })
-}
-
-pub(super) fn weakness(kind: &str, reason: impl Into<String>, hint: impl Into<String>) -> Weakness {
-    Weakness { kind: kind.to_owned(), reason: reason.into(), hint: hint.into() }
 }
 
 fn hits_leader(fault: &Fault) -> bool {
@@ -343,7 +352,7 @@ mod tests {
         ] {
             let settings =
                 Settings { rate, time_ms: 30_000, ..Options::default().settings_for(1, Vec::new()) };
-            let found = few_operations(Operations { completed, failed, unknown }, &settings, None, "");
+            let found = few_operations(Operations { completed, failed, unknown }, &settings, None, &Suggestion::AutoTime);
             assert_eq!(found.is_some(), is_weak, "{completed} completed at rate {rate}");
         }
     }

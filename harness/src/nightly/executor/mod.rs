@@ -3,6 +3,7 @@
 //! It decides nothing. One thread polls the children, and saves the record before it acts on a job's start or end.
 
 mod circumstances;
+mod hints;
 mod launch;
 mod reader;
 mod unfinished;

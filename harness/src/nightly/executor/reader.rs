@@ -1,6 +1,6 @@
 //! Reads the result of a job from its directory, however it has ended.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::process::ExitStatus;
@@ -15,7 +15,7 @@ use ordeal_output::problem::signature::panic_site;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::Schedule;
 use ordeal_results::artifacts::{
-    Coverage, Event, RunDir, RunResult, RunState, Store, Warning, WarningKind, Weakness, spans,
+    Coverage, Event, RunDir, RunResult, RunState, Store, Suggestion, Warning, WarningKind, Weakness, spans,
 };
 use ordeal_results::verdict::histories::phase_ns;
 use ordeal_results::verdict::log_contrast::LogKinds;
@@ -23,7 +23,7 @@ use ordeal_results::verdict::occurrences;
 use ordeal_run::amend::conclude_killed;
 
 use super::circumstances::Course;
-use super::unfinished;
+use super::{hints, unfinished};
 use crate::nightly::config::Settings;
 use crate::nightly::outcome::{Failure, Outcome, RunDetails};
 use crate::nightly::policy::{JobResult, Reading, Stop, scenario_situation};
@@ -174,7 +174,10 @@ impl Reader<'_> {
             unread_assertions: unread_assertions
                 .map(|reason| failure_of(Problem::of(Cause::Undecided, reason))),
             dir: Some(result.dir.path().to_owned()),
-            checked: checked_work(result, &coverage),
+            checked: ProfileStats {
+                weaknesses: self.weaknesses(&coverage),
+                ..checked_work(result, &coverage)
+            },
             load_ms: result.summary.clients_ms,
             has_recurred: self
                 .reading
@@ -239,6 +242,17 @@ impl Reader<'_> {
         }
     }
 
+    /// Returns the reason and the advice for each kind of weakness of a run.
+    fn weaknesses(&self, coverage: &Coverage) -> BTreeMap<String, String> {
+        let profile =
+            self.settings.config.profiles.iter().find(|it| Some(&it.name) == self.reading.profile.as_ref());
+        let spell = |suggestion: &Suggestion| hints::spell(suggestion, profile, self.settings.run_ms);
+        let faster =
+            coverage.suggested_speed.map(|speed| format!("--speed {speed}, or ")).unwrap_or_default();
+        let describe = |weak: &Weakness| format!("{}; try {faster}{}", weak.reason, weak.hint_spelled(spell));
+        coverage.weak.iter().map(|weak| (weak.kind.clone(), describe(weak))).collect()
+    }
+
     /// A failure without a run, whose only log is the output that it quotes.
     fn with_own_output(&self, problem: Problem) -> Failure {
         let logged =
@@ -265,10 +279,6 @@ fn checked_work(result: &RunResult, coverage: &Coverage) -> ProfileStats {
     stats.by_role.clone_from(&coverage.by_role);
     stats.states.clone_from(&coverage.possible_states);
     stats.failovers = coverage.failovers.max(coverage.leader_changes);
-    let faster = coverage.suggested_speed.map(|speed| format!("--speed {speed}, or ")).unwrap_or_default();
-    for Weakness { kind, reason, hint, .. } in &coverage.weak {
-        stats.weaknesses.insert(kind.clone(), format!("{reason}; try {faster}{hint}"));
-    }
     let situations = &mut stats.situations;
     situations.extend(coverage.never_reached.iter().map(|name| (name.clone(), 0)));
     situations.extend(coverage.assertions.situations().map(|(name, has_held)| (name, has_held.into())));

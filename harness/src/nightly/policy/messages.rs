@@ -109,6 +109,8 @@ pub(in crate::nightly) enum Work {
 #[derive(Debug)]
 pub(in crate::nightly) struct Reading {
     pub(in crate::nightly) is_shrink: bool,
+    /// The profile from which it or its schedule came.
+    pub(in crate::nightly) profile: Option<String>,
     /// The profile of a crash test.
     pub(in crate::nightly) crash_test: Option<String>,
     /// The failure that it replays.

@@ -136,6 +136,7 @@ impl Night {
         };
         Reading {
             is_shrink: matches!(job.task.purpose, Purpose::Shrink { .. }),
+            profile: job.task.recipe.profile.clone(),
             crash_test: job.task.recipe.crash_test.clone(),
             sought,
             stop: self.jobs.stop_of(job, &self.journal),

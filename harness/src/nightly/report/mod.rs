@@ -43,6 +43,9 @@ use crate::run::names::group_id;
 /// The page lists all assertions that never held.
 const NEVER_HELD_CHARS_MAX: usize = 400;
 
+/// The error of a canary may suggest flags of a run.
+const CANARY_HINT: &str = "`canary` in --config has its flags, and --run-time its length";
+
 /// The title of the first section.
 const FINDINGS: &str = "Findings";
 
@@ -597,10 +600,9 @@ fn problems(record: &Record, is_running: bool) -> Vec<NightProblem> {
     let mut problems = Vec::new();
     if !settings.config.canary().is_empty() && !canary.caught {
         problems.push(match &canary.error {
-            Some(error) => problem(
-                Cause::SetUp,
-                &format!("the canary could not be checked: {}", weak::canary_hint(error)),
-            ),
+            Some(error) => {
+                problem(Cause::SetUp, &format!("the canary could not be checked: {error}; {CANARY_HINT}"))
+            }
             None if canary.attempts == 0 => problem(Cause::Requirement, "the canary did not finish"),
             None => {
                 let hint =

@@ -1,4 +1,4 @@
-//! Decides whether a night is weak, with hints in terms of the night's own flags and configuration.
+//! Decides whether a night is weak.
 //!
 //! Each run tests only a part, so the night is judged by what they cover together. A single profile matters only if it
 //! never ran, or if all of its runs had a flaw that more runs would not cure.
@@ -9,9 +9,7 @@ use ordeal_history::display::counted;
 use serde::Serialize;
 
 use super::coverage::NightCoverage;
-use crate::nightly::config::{Profile, Time};
 use crate::nightly::record::{ProfileStats, Record, State};
-use crate::run::hint;
 
 const NOT_RUN_HINT: &str = "try a longer --budget, more --jobs, or fewer names in --profile";
 /// Stands for all profiles together.
@@ -49,12 +47,8 @@ impl WeakProfile {
 /// Sums the results of each profile over the shards of a night.
 pub(super) fn profiles(night: &[Record]) -> BTreeMap<String, ProfileStats> {
     let mut profiles: BTreeMap<String, ProfileStats> = BTreeMap::new();
-    for Record { profiles: own, settings, .. } in night {
-        for (name, mut stats) in own.clone() {
-            let profile = settings.config.profiles.iter().find(|profile| profile.name == name);
-            stats.weaknesses.values_mut().for_each(|it| *it = profile_hint(it, profile, settings.run_ms));
-            profiles.entry(name).or_default().add(&stats);
-        }
+    for (name, stats) in night.iter().flat_map(|record| &record.profiles) {
+        profiles.entry(name.clone()).or_default().add(stats);
     }
     profiles
 }
@@ -111,37 +105,10 @@ pub(super) fn notices(weak: &[WeakProfile]) -> Vec<String> {
     lines
 }
 
-/// Rewrites any hint in the error of a canary's run.
-pub(super) fn canary_hint(error: &str) -> String {
-    hint::rewrite(error, |flag, value| match flag {
-        "time" => "--run-time".to_owned(),
-        _ => argument("canary", flag, value),
-    })
-}
-
-fn profile_hint(text: &str, profile: Option<&Profile>, run_ms: u64) -> String {
-    let has_own_time = profile.is_some_and(|it| {
-        it.time.is_some() || it.run_request().is_some_and(|request| request.schedule.is_some())
-    });
-    let longer =
-        Time(hint::AUTO_FACTOR * profile.and_then(|it| it.time).map_or(run_ms, |time| time.0)).to_string();
-    hint::rewrite(text, |flag, value| match (flag, value.map(|it| if it == "auto" { &longer } else { it })) {
-        ("time", Some(time)) if has_own_time => format!("the profile's `time = \"{time}\"`"),
-        ("time", None) if has_own_time => "`time` in the profile".to_owned(),
-        ("time", Some(time)) => format!("--run-time {time}"),
-        ("time", None) => "--run-time".to_owned(),
-        _ => format!("the profile's {}", argument("args", flag, value)),
-    })
-}
-
-/// Shows a flag of `ordeal run` as a line of the configuration file.
-fn argument(key: &str, flag: &str, value: Option<&str>) -> String {
-    format!("`{key} = [\"--{flag}={}\"]`", value.unwrap_or("..."))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::nightly::config::Profile;
     use crate::nightly::profiles::required;
 
     /// Returns the notices of a night of two shards, each of whose only run lacked some of these.
@@ -173,29 +140,5 @@ mod tests {
             ["no run reached these: faults (pause), roles (db); try a longer --budget"]
         );
         assert!(notices_of([[1, 0, 0], [0, 1, 0]])[0].contains("states (snapshot); try settings"));
-    }
-
-    #[test]
-    fn hints_name_what_a_night_accepts() {
-        for (time, hint, expected) in [
-            (None, "--time auto, which gives every episode a turn", "--run-time 120s"),
-            (Some(Time(5_000)), "--time auto", "the profile's `time = \"20s\"`"),
-            (
-                None,
-                "`ordeal show --failing`, or a longer --time",
-                "`ordeal show --failing`, or a longer --run-time",
-            ),
-            (
-                None,
-                "--failover 1.5s --time 60s.",
-                "the profile's `args = [\"--failover=1.5s\"]` and --run-time 60s.",
-            ),
-            (None, "--first kill,disk, or", "the profile's `args = [\"--first=kill,disk\"]`, or"),
-            (None, "--faults or", "the profile's `args = [\"--faults=...\"]` or"),
-        ] {
-            let profile = Profile { time, ..required("a", 1.0, Vec::new()) };
-            let found = profile_hint(&format!("weak; try {hint}"), Some(&profile), 30_000);
-            assert_eq!(found, format!("weak; try {expected}"));
-        }
     }
 }
