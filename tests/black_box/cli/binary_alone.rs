@@ -5,7 +5,7 @@ use std::process::Command;
 
 use test_support::{Need, path_without_python_shim, require};
 
-use crate::support::example::{Example, until_completed};
+use crate::support::example::Example;
 use crate::{CommandOutput, ORDEAL, execute};
 
 const TOKEN: &str = "Zq83hTw0planted71";
@@ -59,8 +59,7 @@ fn a_client_class_a_model_class_and_an_export_need_nothing_else() {
     files.edit("api/client.py", "import mine, ordeal", "import ordeal");
 
     files.edit("api/server.py", "(200, row[0])", "(200, 'never written')");
-    files.write("calm", &until_completed(30));
-    bare.shell("ordeal run --system api --workload register --schedule calm --time 1s").exits(10);
+    bare.shell("ordeal run --system api --workload register --faults none --until ops=30").exits(10);
     files.write("model.py", MODEL);
     bare.shell("ordeal check latest --model model.py:Register").exits(10);
 

@@ -44,7 +44,7 @@ fn a_night_finds_a_failure() {
 #[test]
 fn the_report_draws_the_messages_around_a_violation_and_links_the_logs() {
     let (Some(fixture), Some(browser)) = (Fixture::new(), Browser::new()) else { return };
-    fixture.example_until("lin-kv", "--concurrency 2 --time-limit 3 broken", 100).exits(10);
+    fixture.example_until("lin-kv", "--concurrency 2 broken", 300).exits(10);
     let page = fixture.dir.path("ordeal-runs/latest/report.html");
     let dom = browser.inspect(&page);
     let (_, diagram) = dom.split_once("id=\"messages\"").expect("a diagram");

@@ -20,12 +20,12 @@ fn a_node_that_resends_survives_every_fault_of_the_network() {
 #[test]
 fn loss_and_kills_find_what_is_not_resent_or_not_stored() {
     let cases = [
-        ("broadcast", "--nemesis loss broken", 10),
-        ("broadcast", "--nemesis kill --node-count 1 --time-limit 4 --recovery-time 0", 10),
-        ("lin-kv", "--nemesis kill --time-limit 4 --strict", 0),
+        ("broadcast", "--nemesis loss broken", 50, 10),
+        ("broadcast", "--nemesis kill --node-count 1 --time-limit 4 --recovery-time 0", 50, 10),
+        ("lin-kv", "--nemesis kill --time-limit 4 --strict", 300, 0),
     ];
-    concurrently(cases, |fixture, (workload, flags, code)| {
-        fixture.example_until(workload, flags, 50).exits(code);
+    concurrently(cases, |fixture, (workload, flags, count, code)| {
+        fixture.example_until(workload, flags, count).exits(code);
     });
 }
 
@@ -40,13 +40,15 @@ fn a_node_that_forgets_its_keys_fails() {
             if (await read(request))['value'] != request['from']: raise RpcError(22)\n    \
             data[request['key']] = request['to']\n";
     let kill = "--nemesis kill --node-count 1 --time-limit 4 --rate 200 --recovery-time 0 --seed 1";
+    // The kill comes after 2 s, so at least 200 of these operations follow the restart.
+    let count = 600;
     let weak = format!("{kill} --consistency-models read-uncommitted --max-writes-per-key 2");
     concurrently(["lin-kv", "txn-list-append", "txn-rw-register"], |fixture, workload| {
         if workload == "lin-kv" {
             fixture.python(registers);
-            fixture.test_until(&format!("-w lin-kv {kill}"), 50).exits(10);
+            fixture.test_until(&format!("-w lin-kv {kill}"), count).exits(10);
         } else {
-            let output = fixture.example_until(workload, &weak, 50).exits(10);
+            let output = fixture.example_until(workload, &weak, count).exits(10);
             assert!(output.stdout.contains("lost-write"), "{}", output.stdout);
         }
     });

@@ -72,22 +72,20 @@ impl Fixture {
         execute(&mut self.command(line))
     }
 
-    /// Runs a test, and goes on after its time limit until `count` operations have completed.
+    /// Runs a test until its faults have ended and `count` operations have completed.
     ///
-    /// `maelstrom test` has no flag for that, so this runs its schedule with triggers, for which Ordeal extends a run.
+    /// `maelstrom test` has no flag for that, so this runs its schedule with a goal in place of its time.
     fn run_until(&self, line: &str, count: u32) -> CommandOutput {
-        let mut schedule = String::new();
+        let mut schedule = format!("set until ops={count}\n");
         for entry in self.run(&format!("{line} --dry-run")).exits(0).stdout.lines() {
             if let Some((start, fault)) = entry.split_once(' ')
                 && start.parse::<f64>().is_ok()
             {
                 writeln!(schedule, "{start} on answer {OPERATIONS_BEFORE_FAULTS}: {fault}").unwrap();
-            } else {
+            } else if !entry.starts_with("set time ") {
                 writeln!(schedule, "{entry}").unwrap();
             }
         }
-        // The clients of Maelstrom cannot be paused.
-        writeln!(schedule, "0 on answer {count}: pause n0 for 0").unwrap();
         self.dir.write("schedule", &schedule);
         self.run("run --schedule schedule")
     }

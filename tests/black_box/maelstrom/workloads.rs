@@ -44,9 +44,7 @@ fn every_node_gets_every_kind_of_operation() {
         ("kafka", "--concurrency 1 --key-count 1 --max-writes-per-key 1000", 3 * 4),
     ];
     concurrently(cases, |fixture, (workload, flags, count)| {
-        fixture
-            .example_until(workload, &format!("{flags} --rate 500 --time-limit 3 --recovery-time 0"), 300)
-            .exits(0);
+        fixture.example_until(workload, &format!("{flags} --rate 500 --recovery-time 0"), 300).exits(0);
         let pairs = BTreeSet::from_iter(
             events(fixture, "invoke").iter().map(|it| format!("{} {}", it["node"], it["f"])),
         );
@@ -82,7 +80,7 @@ fn every_example_passes_even_the_strict_checks() {
 #[ignore = "long"]
 fn every_bug_has_a_counterexample() {
     concurrently(WORKLOADS, |fixture, (workload, flags, counterexample)| {
-        fixture.example_until(workload, &format!("{flags} broken"), 100).exits(10);
+        fixture.example_until(workload, &format!("{flags} broken"), 200).exits(10);
         let shown = fixture.run("show latest").stdout;
         assert!(shown.contains(counterexample), "{shown}");
     });

@@ -5,17 +5,13 @@ use std::path::Path;
 use serde_json::Value;
 use test_support::{Need, require};
 
-use crate::support::example::{Example, until_completed};
+use crate::support::example::Example;
 
-const QUIET: &str = "run --schedule quiet --time 3s --seed 1";
+/// A run without faults that has enough values to audit.
+const QUIET: &str = "run --faults none --until ops=300 --seed 1";
 
 fn store() -> Option<Example> {
     require(&[Need::SimulatedDisks, Need::Program("python3")]).then(Example::new)
-}
-
-/// Writes the schedule of [`QUIET`], which goes on until there are enough values to audit.
-fn write_quiet_schedule(example: &Example) {
-    example.write("quiet", &format!("set audit true\n{}", until_completed(300)));
 }
 
 #[track_caller]
@@ -43,7 +39,6 @@ fn assert_confirmed(example: &Example, summary: &Value) {
 #[ignore = "long"]
 fn the_store_passes_only_if_it_syncs() {
     let Some(example) = store() else { return };
-    write_quiet_schedule(&example);
     assert_audited(&example.json(QUIET, 0));
     let never = format!("{QUIET} --node-arg=--sync=never");
     assert_confirmed(&example, &example.json(&never, 10));
@@ -89,7 +84,6 @@ fn a_node_that_keeps_exiting_on_a_crash_state_is_quoted() {
 #[ignore = "long"]
 fn etcd_passes_only_if_it_syncs() {
     let Some(example) = Example::needing("etcd").filter(|_| require(&[Need::SimulatedDisks])) else { return };
-    write_quiet_schedule(&example);
     let run = format!("{QUIET} --system etcd");
     assert_audited(&example.json(&run, 0));
     assert_confirmed(&example, &example.json(&format!("{run} --set fsync=off"), 10));

@@ -3,13 +3,13 @@
 use serde_json::Value;
 use test_support::{Need, require};
 
-use crate::support::example::{Example, timed_episodes, until_completed};
+use crate::support::example::{Example, timed_episodes};
 use crate::systems::containers::{Project, User};
 use crate::{execute, json};
 
 /// Ends soon after the last job that runs.
 const IMPATIENT: &str = "--set idle_timeout=4s";
-const CALM: &str = "run --system . --schedule calm --time 2s";
+const CALM: &str = "run --system . --faults none";
 
 fn queue(needs: &[Need<'_>]) -> Option<Example> {
     require(&[&[Need::KernelNetwork, Need::Program("python3")], needs].concat())
@@ -54,10 +54,9 @@ fn a_correct_queue_passes_and_its_effects_survive_a_power_loss() {
 fn a_repeat_breaks_only_the_promises_that_forbid_it() {
     let Some(example) = queue(&[]) else { return };
     // The worker repeats job 3.
-    example.write("calm", &until_completed(10));
-    let summary = example.json(&format!("{CALM} --set bug=repeat"), 0);
+    let summary = example.json(&format!("{CALM} --until ops=10 --set bug=repeat"), 0);
     assert_eq!(summary["workload"]["result"]["permitted"]["repeated job"], 1);
-    example.json(&format!("{CALM} --set bug=repeat --set promise=exactly-once"), 10);
+    example.json(&format!("{CALM} --until ops=10 --set bug=repeat --set promise=exactly-once"), 10);
     assert_eq!(signature(&example), "violation: repeated job");
 }
 
@@ -65,8 +64,10 @@ fn a_repeat_breaks_only_the_promises_that_forbid_it() {
 fn a_wait_that_reaches_its_limit_is_no_violation() {
     let Some(example) = queue(&[]) else { return };
     // The worker needs a minute for these jobs, which is longer than the run and its wait can be.
-    example.write("calm", &until_completed(120));
-    example.json(&format!("{CALM} --rate 200 --set bug=slow {IMPATIENT} --set wait_limit=5s"), 11);
+    example.json(
+        &format!("{CALM} --until ops=120 --rate 200 --set bug=slow {IMPATIENT} --set wait_limit=5s"),
+        11,
+    );
     assert_eq!(latest(&example, "jobs.json")["wait"]["end"], "limit");
 }
 

@@ -2,9 +2,10 @@
 
 use test_support::{Need, require};
 
-use crate::support::example::{Example, until_completed};
+use crate::support::example::Example;
 
-const RUN: &str = "run --system system.toml --schedule calm --nodes 1 --time 1s --clients 3";
+/// The injected mistakes show only after several tickets from one desk.
+const RUN: &str = "run --system system.toml --faults none --until ops=40 --nodes 1 --clients 3";
 
 /// Returns a model of a ticket desk, which runs `fault` before each step. Its state has a number that no float can hold.
 fn model(fault: &str) -> String {
@@ -31,8 +32,6 @@ fn tickets() -> Option<Example> {
         let checker = r#"checker = ["python3", "{{ here }}/checker.py"]"#;
         example.edit("system.toml", checker, &checker.replace("checker", "model"));
         example.write("model.py", &model("pass"));
-        // The injected mistakes show only after several tickets from one desk.
-        example.write("calm", &until_completed(40));
         example
     })
 }

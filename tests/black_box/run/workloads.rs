@@ -1,6 +1,6 @@
 //! The general workloads, the consistency models that they are checked against, and the user's own workloads.
 
-use crate::support::example::{Example, timed_episodes, until_completed};
+use crate::support::example::{Example, timed_episodes};
 use crate::{execute, json, ordeal};
 
 /// Returns a directory with a copy of the ticket service, which also holds the runs.
@@ -27,8 +27,7 @@ fn every_workload_is_valid_on_the_store_and_keeps_its_name() {
 fn the_default_mix_uses_the_whole_api_and_reads_every_node() {
     let example = tickets();
     // The count is that of `mixed`. Each of the other parts gets about a tenth as many.
-    example.write("calm", &until_completed(500));
-    let summary = example.json("run --schedule calm --audit --nodes 3 --time 3s --seed 1", 0);
+    let summary = example.json("run --faults none --audit --nodes 3 --until ops=1000 --seed 1", 0);
     for part in ["mixed", "listing", "watch"] {
         assert!(summary["workload"]["result"]["completed"][part].as_u64() > Some(10), "{summary}");
     }
@@ -100,8 +99,8 @@ fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
     ] {
         let example = tickets();
         example.write(file, &script);
-        let summary =
-            example.json("run --system system.toml --faults none --nodes 1 --time 2s --check-time 3s", 13);
+        let summary = example
+            .json("run --system system.toml --faults none --nodes 1 --until ops=30 --check-time 3s", 13);
         assert!(summary["findings"].to_string().contains(expected), "{summary}");
         assert_eq!(summary["verdict"], "not_judged", "{summary}");
         assert!(example.read("ordeal-runs/latest/history.jsonl").lines().count() > 5);

@@ -1,7 +1,7 @@
 //! The temporary directory in which a test runs its commands, and the ways to let a run reach its goal.
 //!
 //! `--time` is real time, so a busy machine does less in it. A test that asserts on how much a run has done names that
-//! goal instead: episodes with [`timed_episodes`], operations with [`until_completed`], and anything that a command
+//! goal instead: operations and faults with `--until`, episodes with [`timed_episodes`], and anything that a command
 //! can see with [`script_until`]. A fault that needs earlier operations waits for them with `on answer`.
 
 use std::fs::{self, Permissions};
@@ -28,14 +28,6 @@ pub(crate) fn timed_episodes(settings: &str, names: &[&str]) -> String {
 /// Like [`timed_episodes`], for episodes that end at their goal. Their usual deadline of 5 s does not cut them short.
 pub(crate) fn patient_episodes(settings: &str, names: &[&str]) -> String {
     timed_episodes(settings, names).replace(" for 1\n", " for 30\n")
-}
-
-/// Returns a schedule that stands for `--faults none`, but goes on after its time until `count` operations have
-/// completed.
-///
-/// Ordeal extends a run for a fault that waits for such a count. This one touches no node and takes no time.
-pub(crate) fn until_completed(count: u32) -> String {
-    format!("set strategy aimed\n0 on answer {count}: pause-clients even for 0\n")
 }
 
 /// Returns a test command that waits for `seconds`, and then until the shell command `goal` succeeds in the run's directory.

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use test_support::{Need, require};
 
-use crate::support::example::{Example, until_completed};
+use crate::support::example::Example;
 use crate::{ChildGuard, json};
 
 #[test]
@@ -120,10 +120,9 @@ workloads = ["register", "set", "listing", "log", "queue", "rw-register"]
 ports = { client = 4000 }
 client = { builtin = "json", emulate = [] }
 process = [{ command = ["python3", "{{ here }}/server.py", "{{ ip }}"] }]
-defaults = { nodes = 1, clients = 3, rate = 200, time = "1s", op-timeout = "30s" }
+defaults = { nodes = 1, clients = 3, rate = 200, op-timeout = "30s" }
 "#;
     example.write("system.toml", system);
-    example.write("calm", &until_completed(100));
     Some(example)
 }
 
@@ -132,7 +131,7 @@ defaults = { nodes = 1, clients = 3, rate = 200, time = "1s", op-timeout = "30s"
 fn integers_that_come_back_as_text_are_not_lost() {
     let Some(example) = text_system("def tamper(op, reply): pass") else { return };
     for workload in ["set", "listing", "log", "queue", "rw-register"] {
-        example.run(&format!("run --system . --schedule calm --workload {workload}")).exits(0);
+        example.run(&format!("run --system . --faults none --until ops=100 --workload {workload}")).exits(0);
     }
 }
 
@@ -145,7 +144,7 @@ def tamper(op, reply):
         reply.update(changes.pop())
 "#;
     let Some(example) = text_system(definitions) else { return };
-    let summary = example.json("run --system . --schedule calm", 10);
+    let summary = example.json("run --system . --faults none --until ops=100", 10);
     assert_eq!(summary["anomalies"][0]["kind"], "phantom", "{}", summary["anomalies"][0]["kind"]);
     example.run("check latest").exits(10);
     // Both values are recorded in part. The client has shortened the error.
@@ -155,8 +154,7 @@ def tamper(op, reply):
 #[test]
 fn a_torn_history_of_any_workload_still_has_a_report() {
     let example = Example::new();
-    example.write("calm", &until_completed(200));
-    example.run("run --nodes 1 --schedule calm --time 1s").exits(0);
+    example.run("run --nodes 1 --faults none --until ops=200").exits(0);
     for name in ["history.jsonl", "history-watch.jsonl", "history-listing.jsonl", "events.jsonl"] {
         let path = format!("ordeal-runs/latest/{name}");
         let text = example.read(&path);
@@ -169,11 +167,9 @@ fn a_torn_history_of_any_workload_still_has_a_report() {
 #[test]
 fn nodes_that_were_never_asked_for_a_final_read_are_not_called_silent() {
     let example = Example::new();
-    example.write("calm", &until_completed(200));
-    // A run is extended by its rate so far, and five nodes on a busy machine may answer nothing in their first second.
     for workload in ["lock", "watch"] {
         let summary =
-            example.json(&format!("run --nodes 5 --workload {workload} --schedule calm --time 6s"), 0);
+            example.json(&format!("run --nodes 5 --workload {workload} --faults none --until ops=200"), 0);
         assert_eq!(summary["warnings"], serde_json::json!([]), "{workload}");
     }
 }
@@ -186,8 +182,7 @@ fn postgres_finds_the_accounts_in_a_collation_that_ignores_punctuation() {
     let table = "create collation words (provider = icu, locale = 'en-u-ka-shifted'); \
                  create table ordeal (k text collate words";
     example.edit("pg/system.toml", "create table ordeal (k text", table);
-    example.write("calm", &until_completed(50));
-    example.run("run --system pg --workload bank --clients 3 --schedule calm --time 1s").exits(0);
+    example.run("run --system pg --workload bank --clients 3 --faults none --until ops=50").exits(0);
 }
 
 /// No operation can complete until a client has resolved the transaction.
@@ -197,8 +192,7 @@ fn postgres_clients_resolve_a_transaction_that_was_left_prepared() {
     example.run("system init pg --from postgres").exits(0);
     let orphan = r#"not null)", "--command=begin; lock table ordeal; prepare transaction 'ordeal-1-3'","#;
     example.edit("pg/system.toml", r#"not null)","#, orphan);
-    example.write("calm", &until_completed(50));
-    example.run("run --system pg --clients 3 --schedule calm --time 1s").exits(0);
+    example.run("run --system pg --clients 3 --faults none --until ops=50").exits(0);
 }
 
 /// Stands in for etcd 3.3. The installed etcd does the work, on the node's own loopback.

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use test_support::{Need, require};
 
-use crate::support::example::{Example, until_completed};
+use crate::support::example::Example;
 use crate::{ChildGuard, execute, json, processes_of, wait_until};
 
 #[test]
@@ -39,8 +39,9 @@ fn etcd_survives_a_power_loss_only_with_fsync() {
 #[test]
 fn etcd_sends_its_periodic_progress_notices_within_a_run() {
     let Some(example) = Example::needing("etcd") else { return };
-    example.write("goal", &crate::support::example::until_completed(60));
-    example.run("run --system etcd --nodes 1 --workload watch --rate 20 --time 3s --schedule goal").exits(0);
+    example
+        .run("run --system etcd --nodes 1 --workload watch --rate 20 --faults none --until ops=60")
+        .exits(0);
     assert!(example.read("ordeal-runs/latest/history.jsonl").contains("\"progress\""));
 }
 
@@ -365,8 +366,7 @@ fn standbys_start_after_their_primary() {
     example.run("system check standby.toml").exits(0);
 
     // A standby's refusal of a write is certain.
-    example.write("calm", &until_completed(50));
-    example.run("run --system standby.toml --schedule calm --time 2s").exits(0);
+    example.run("run --system standby.toml --faults none --until ops=50").exits(0);
     let refusals = |outcome: &str| {
         let shown = example.run(&format!("show latest --json --where outcome:{outcome}")).exits(0).stdout;
         shown.matches("read-only transaction").count()
