@@ -6,7 +6,7 @@ use ordeal_output::problem::Problem;
 use ordeal_output::progress::{explain, say};
 use ordeal_report as report;
 use ordeal_results::artifacts::{RealTimeReplay, RunDir, RunResult, RunState};
-use ordeal_results::verdict::log_contrast::Contrast;
+use ordeal_results::diagnosis::log_contrast::Contrast;
 use ordeal_results::verdict::{RunFacts, conclude, reload, speed};
 
 /// Stores the result of the replays, and revises the verdict and the report.

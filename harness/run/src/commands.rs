@@ -274,6 +274,6 @@ fn try_template(
         bail!("without faults, {node} crashed: {reason}");
     }
     let mut notes = notes.into_inner();
-    notes.insert(0, analysis.sentence.trim_start_matches("valid: ").to_owned());
+    notes.insert(0, analysis.reason().to_owned());
     Ok(notes)
 }

@@ -9,7 +9,7 @@ use ordeal_lab::clocks::Speed;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
 use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, Store};
-use ordeal_results::verdict::log_contrast::Contrast;
+use ordeal_results::diagnosis::log_contrast::Contrast;
 use ordeal_run::amend::add_contrast;
 use serde::Serialize;
 

@@ -14,7 +14,7 @@ use ordeal_plan::{Options, Schedule, fault_count, has_episodes, seconds, timed_f
 use ordeal_results::artifacts::require::Requirement;
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunState, Store};
-use ordeal_results::verdict::log_contrast::Contrast;
+use ordeal_results::diagnosis::log_contrast::Contrast;
 use ordeal_run::amend::add_contrast;
 use ordeal_system::ExternalSystem;
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ordeal_output::problem::Problem;
 use ordeal_report::diagnosis::log_rows;
 use ordeal_results::artifacts::{RunDir, SHRUNK_RUN, named_diagnosis};
-use ordeal_results::verdict::log_contrast::{Contrast, LogKinds};
+use ordeal_results::diagnosis::log_contrast::{Contrast, LogKinds};
 use ordeal_run::amend::add_contrast;
 use serde::{Deserialize, Serialize};
 

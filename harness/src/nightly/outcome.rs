@@ -11,7 +11,7 @@ use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 use ordeal_plan::{FaultKind, KindSet, Schedule};
 use ordeal_results::artifacts::RealTimeReplay;
-use ordeal_results::verdict::log_contrast::LogKinds;
+use ordeal_results::diagnosis::log_contrast::LogKinds;
 
 use super::record::{self, ProfileStats, is_inconclusive};
 

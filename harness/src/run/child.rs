@@ -90,7 +90,7 @@ pub(crate) fn most_severe(codes: &[u8]) -> u8 {
 
 /// Reads the verdict of an `ordeal run --json` whose output went to `dir`.
 pub(crate) fn read_result(dir: &Path) -> Option<RunResult> {
-    serde_json::from_slice(&fs::read(dir.join(STDOUT)).ok()?).ok().map(RunResult::load)
+    RunResult::parse(&fs::read(dir.join(STDOUT)).ok()?).ok()
 }
 
 /// Returns the processor time of this process, or of the children that it has reaped.

@@ -130,7 +130,7 @@ impl Outcome {
 impl Finished {
     /// Parses the output of `ordeal run --json`, and reads the rest from the run's directory.
     pub(super) fn parse(json: &str) -> serde_json::Result<Finished> {
-        let result = RunResult::load(serde_json::from_str(json)?);
+        let result = RunResult::parse(json.as_bytes())?;
         let weak = result.weaknesses().to_vec();
         let explanation = text::result(&result).trim_end().to_owned();
         let report = Some(result.dir.report()).filter(|path| path.is_file());

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use ordeal_output::exit::Cause;
-use ordeal_output::problem::signature::{signature, without_loss};
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::{FaultKind, KindSet};
 use serde::Serialize;
@@ -15,8 +14,7 @@ use serde::Serialize;
 use super::withheld::Withheld;
 use super::workload::{KeptPromise, WorkloadRecord};
 use super::{
-    Coverage, Diagnosis, Effect, Finding, Results, RunDir, RunVerdict, SplitAvailability, Summary, Warning,
-    Weakness,
+    Coverage, Diagnosis, Finding, Results, RunDir, RunVerdict, SplitAvailability, Summary, Warning, Weakness,
 };
 
 /// All that a finished run has concluded.
@@ -188,31 +186,6 @@ impl RunResult {
         let problems = self.problems.iter().take_while(|problem| problem.cause != Cause::Interrupted);
         let problems = problems.filter(|problem| keeps_undecided || problem.cause != Cause::Undecided);
         problems.filter(|problem| signatures.insert(&problem.signature)).cloned().collect()
-    }
-
-    /// Returns whether it has a problem with this exit code and, if one is given, of this kind of the diagnosis.
-    pub fn has_failure(&self, code: u8, kind: Option<&String>) -> bool {
-        let has_kind = |kind| self.diagnosis.as_ref().is_some_and(|diagnosis| diagnosis.kinds.contains(kind));
-        let has_code = self.problems.iter().any(|problem| problem.cause.code() == code);
-        (self.summary.exit == code || has_code) && kind.is_none_or(has_kind)
-    }
-
-    /// Returns whether it shows the failure of a night's group. A failure of the cluster must have the same
-    /// signature. A violation may be any of the run's anomalies, although only the gravest has a problem.
-    pub fn has_failure_of_group(&self, code: u8, group: &str) -> bool {
-        if self.problems.iter().any(|problem| problem.cause.code() == code && problem.has_signature(group)) {
-            return true;
-        }
-        let is_shown = match (Cause::of_code(code), &self.diagnosis) {
-            (Some(Cause::Cluster), _) => false,
-            (Some(cause @ Cause::NotLinearizable), Some(diagnosis)) => {
-                let mut kinds = diagnosis.counts.keys().chain(&diagnosis.kinds);
-                (without_loss(group).is_some() && diagnosis.effect == Some(Effect::Lost))
-                    || kinds.any(|kind| signature(cause, kind) == group)
-            }
-            _ => true,
-        };
-        is_shown && self.has_failure(code, None)
     }
 
     /// Returns whether its most serious problem is a violation or a failure of the cluster.

@@ -38,4 +38,3 @@ pub use self::merge::{MergedCheck, PartialCheck};
 pub use self::metrics::{Bucket, Metrics, metrics, window};
 pub use self::require::Required;
 pub use self::stop::SavedFile;
-pub use crate::diagnosis::log_contrast;

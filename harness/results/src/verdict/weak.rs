@@ -352,7 +352,12 @@ mod tests {
         ] {
             let settings =
                 Settings { rate, time_ms: 30_000, ..Options::default().settings_for(1, Vec::new()) };
-            let found = few_operations(Operations { completed, failed, unknown }, &settings, None, &Suggestion::AutoTime);
+            let found = few_operations(
+                Operations { completed, failed, unknown },
+                &settings,
+                None,
+                &Suggestion::AutoTime,
+            );
             assert_eq!(found.is_some(), is_weak, "{completed} completed at rate {rate}");
         }
     }

@@ -17,8 +17,8 @@ use ordeal_plan::Schedule;
 use ordeal_results::artifacts::{
     Coverage, Event, RunDir, RunResult, RunState, Store, Suggestion, Warning, WarningKind, Weakness, spans,
 };
+use ordeal_results::diagnosis::log_contrast::LogKinds;
 use ordeal_results::verdict::histories::phase_ns;
-use ordeal_results::verdict::log_contrast::LogKinds;
 use ordeal_results::verdict::occurrences;
 use ordeal_run::amend::conclude_killed;
 
