@@ -9,12 +9,7 @@
 
 mod cli;
 mod doctor;
-mod export;
-mod local_cluster;
-mod nightly;
-mod run;
-mod serve;
-mod shrink;
+mod preflight;
 mod test;
 
 pub use ordeal_client::wire::NodeId;

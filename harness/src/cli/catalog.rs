@@ -1,7 +1,7 @@
 //! `ordeal catalog`.
 
 use clap::Args;
-use ordeal_harness_store::scenario::{Scenario, catalog};
+use ordeal_builtin::scenario::{Scenario, catalog};
 use serde::Serialize;
 
 use super::CommandResult;

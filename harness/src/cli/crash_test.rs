@@ -25,9 +25,9 @@ use ordeal_system::file::FILE_NAME;
 use super::output::{print, print_json};
 use super::run::{Output, execute_request};
 use super::{CommandResult, DEFAULT_RUNS, Failure, StoreArgs, input_error, set_up_error, usage_error};
-use crate::run::adapter;
-use crate::run::crash_request::CrashRequest;
-use crate::run::replay::{Entry, enter};
+use ordeal_reproduce::adapter;
+use ordeal_reproduce::crash_request::CrashRequest;
+use ordeal_reproduce::replay::{Entry, enter};
 
 const TIME_DEFAULT: Duration = Duration::from_secs(30);
 /// Enough for writes to overlap, and few enough for a quick check of each state.

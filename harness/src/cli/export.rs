@@ -14,8 +14,8 @@ use ordeal_results::artifacts::{LATEST, RunDir, RunResult, RunState, Store};
 
 use super::output::print;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, usage_error};
-use crate::export::{CrashExport, RunExport, SCHEDULE, SetUp, Written};
-use crate::run::replay::applicable;
+use ordeal_reproduce::export::{CrashExport, RunExport, SCHEDULE, SetUp, Written};
+use ordeal_reproduce::replay::applicable;
 
 /// Flags of `ordeal export`.
 #[derive(Debug, Args)]

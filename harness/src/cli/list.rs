@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use super::output::{json_lines, print};
 use super::{CommandResult, StoreArgs, input_error};
-use crate::nightly::record::Record;
-use crate::nightly::store::{self as nightly, FAILURES};
+use ordeal_night::record::Record;
+use ordeal_night::store::{self as nightly, FAILURES};
 
 /// A crash test has its command in place of a workload.
 const WORKLOAD_CHARS_MAX: usize = 24;

@@ -42,8 +42,8 @@ use ordeal_run::request::RunRequest;
 use ordeal_run::spec::FileAdapter;
 
 use crate::doctor::{self, DoctorArgs};
-use crate::local_cluster;
-use crate::local_cluster::ClusterArgs;
+use ordeal_local as local_cluster;
+use ordeal_local::ClusterArgs;
 
 /// The commands of the harness.
 #[derive(Debug, Subcommand)]

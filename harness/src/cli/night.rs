@@ -9,8 +9,8 @@ use ordeal_results::artifacts::{LATEST, Store};
 use super::outfile::write_atomically;
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, input_error, set_up_error};
-use crate::nightly::report::Report;
-use crate::nightly::store::{FAILURES, PAGE, is_store};
+use ordeal_night::report::Report;
+use ordeal_night::store::{FAILURES, PAGE, is_store};
 
 /// Returns the results directory that a name stands for. `latest` stands for a `--store` that is one.
 pub(super) fn find(name: &str, store: &Path) -> Option<PathBuf> {

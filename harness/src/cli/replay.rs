@@ -17,13 +17,13 @@ use super::output::{print, print_json};
 use super::replay_confidence::{ABORT, Conclusion, Trial, UNTESTABLE, parse_percent};
 use super::run::check_can_keep_up;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error};
-use crate::local_cluster;
-use crate::local_cluster::kept::{self, KeepUpArgs};
-use crate::run::child::most_severe;
-use crate::run::replay::Replay;
-use crate::run::reproducer::Reproducer;
-use crate::run::sought::{Gap, ReplayOutcome};
-use crate::shrink::Rate;
+use ordeal_local as local_cluster;
+use ordeal_local::kept::{self, KeepUpArgs};
+use ordeal_reproduce::child::most_severe;
+use ordeal_reproduce::replay::Replay;
+use ordeal_reproduce::reproducer::Reproducer;
+use ordeal_reproduce::shrink::Rate;
+use ordeal_reproduce::sought::{Gap, ReplayOutcome};
 
 const TIMES_DEFAULT: u32 = 10;
 

@@ -3,7 +3,7 @@
 use ordeal_output::progress::say;
 use serde::Serialize;
 
-use crate::shrink::{Rate, percent};
+use ordeal_reproduce::shrink::{Rate, percent};
 
 /// Git skips such a commit.
 pub(super) const UNTESTABLE: u8 = 125;

@@ -23,9 +23,9 @@ use ordeal_run::spec::{LoadedRequest, TestSpec};
 use super::output::{print, print_json};
 use super::scenarios::{self, ScenarioOptions};
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, usage_error};
-use crate::local_cluster::kept::{self, ClusterDirectory, KeepUpArgs};
-use crate::run::replay::{Entry, delegate, enter};
-use crate::run::{Ended, adapter, execute_spec};
+use ordeal_local::kept::{self, ClusterDirectory, KeepUpArgs};
+use ordeal_reproduce::replay::{Entry, delegate, enter};
+use ordeal_reproduce::{Ended, adapter, execute_spec};
 
 /// Flags of `ordeal run`.
 #[derive(Debug, Args)]
@@ -187,8 +187,8 @@ fn finish(
     output: &Output,
     spelling: Option<Spelling<'_>>,
 ) -> CommandResult {
-    crate::run::real_time::replay_failure(result, spec);
-    crate::run::child::write_own_cpu_time(&spec.guidance);
+    ordeal_reproduce::real_time::replay_failure(result, spec);
+    ordeal_reproduce::child::write_own_cpu_time(&spec.guidance);
     if output.json {
         return print_json(&result.json(), result.summary.exit);
     }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use ordeal_base::latch::Latch;
 use ordeal_base::rng::{Stream, derive};
+use ordeal_builtin::adapter::{OrdealOptions, OrdealSystem};
+use ordeal_builtin::scenario::{Scenario, ScenarioContext, catalog, find, perform};
 use ordeal_client::wire::ClusterId;
-use ordeal_harness_store::adapter::{OrdealOptions, OrdealSystem};
-use ordeal_harness_store::scenario::{Scenario, ScenarioContext, catalog, find, perform};
 use ordeal_history::Budget;
 use ordeal_output::exit::Cause;
 use ordeal_output::interrupt::Interrupt;
@@ -20,7 +20,7 @@ use ordeal_results::artifacts::Summary;
 use super::catalog::line;
 use super::output::{json_lines, print};
 use super::{CommandResult, Failure, set_up_error, usage_error};
-use crate::run::child::most_severe;
+use ordeal_reproduce::child::most_severe;
 
 /// The name that selects every scenario.
 const ALL: &str = "all";

@@ -10,8 +10,8 @@ use ordeal_output::progress::say;
 
 use super::output::print_part;
 use super::{CommandResult, DEFAULT_RUNS, input_error, set_up_error};
-use crate::nightly::store::DEFAULT_STORE;
-use crate::serve::Root;
+use ordeal_night::serve::Root;
+use ordeal_night::store::DEFAULT_STORE;
 
 const PORT: u16 = 7780;
 
@@ -53,7 +53,7 @@ pub(super) fn execute(args: &ServeArgs) -> CommandResult {
     print_part(&format!("http://{address}/\n"))?;
     let dirs = Vec::from_iter(root.dirs().map(|dir| dir.display().to_string()));
     say(&format!("serving {}; Ctrl-C ends it", dirs.join(" and ")));
-    crate::serve::run(&listener, Audience::of(address, args.share), root)
+    ordeal_night::serve::run(&listener, Audience::of(address, args.share), root)
 }
 
 fn root(store: Option<&Path>) -> anyhow::Result<Root> {

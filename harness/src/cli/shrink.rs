@@ -20,11 +20,13 @@ use ordeal_system::ExternalSystem;
 
 use super::output::print;
 use super::{CommandResult, StoreArgs, input_error, set_up_error};
-use crate::run::replay::{Replay, shown_ms, window_ms};
-use crate::run::reproducer::{Attempt, Reproducer};
-use crate::run::sought::{Gap, ReplayOutcome};
-use crate::shrink::conditions::{self, Candidate, UsualParameters};
-use crate::shrink::{FailingRuns, Oracle, OtherFailures, Rate, ShrinkRequest, Shrunk, Trial, shrink};
+use ordeal_reproduce::replay::{Replay, shown_ms, window_ms};
+use ordeal_reproduce::reproducer::{Attempt, Reproducer};
+use ordeal_reproduce::shrink::conditions::{self, Candidate, UsualParameters};
+use ordeal_reproduce::shrink::{
+    FailingRuns, Oracle, OtherFailures, Rate, ShrinkRequest, Shrunk, Trial, shrink,
+};
+use ordeal_reproduce::sought::{Gap, ReplayOutcome};
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]

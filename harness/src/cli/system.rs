@@ -15,8 +15,8 @@ use serde_json::json;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, set_up_error, usage_error};
-use crate::run::preflight;
-use crate::run::replay::{Entry, enter};
+use crate::preflight;
+use ordeal_reproduce::replay::{Entry, enter};
 
 const HTTP_SOURCE: &str = "http";
 

@@ -11,10 +11,10 @@ use ordeal_results::artifacts::{EventLog, RunDir, RunResult, RunVerdict, Store, 
 use ordeal_results::verdict::{RunFacts, conclude};
 
 use super::*;
-use crate::run::replay::Replay;
-use crate::run::sought::{Gap, ReplayOutcome, Sought};
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_reproduce::replay::Replay;
+use ordeal_reproduce::sought::{Gap, ReplayOutcome, Sought};
 
 #[derive(Parser)]
 #[command(name = "ordeal")]

@@ -54,7 +54,7 @@ fn the_workflow_of_the_tutorial_fits_the_free_quota() {
 
 #[test]
 fn the_workflow_of_the_tutorial_packs_a_failed_night() {
-    let dir = crate::reproduce::causes::unpack("tests/releases/96000fc/release-96000fc.tar.xz");
+    let dir = crate::support::example::Example::unpacked("tests/releases/96000fc/release-96000fc.tar.xz").0;
     let step = capture(r"run: \|\n((?: {10}.*\n)+)", TUTORIAL);
     let script = format!(
         "mv night ordeal-nightly; mkdir -p ordeal-nightly/work/run; GITHUB_STEP_SUMMARY=summary\n{step}tar -tf results.tar"

@@ -28,7 +28,7 @@ fn example(start: &str) -> Option<Example> {
     Some(example)
 }
 
-pub(crate) fn unpack(archive: &str) -> tempfile::TempDir {
+fn unpack(archive: &str) -> tempfile::TempDir {
     Example::unpacked(archive).0
 }
 

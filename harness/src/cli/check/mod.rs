@@ -134,7 +134,7 @@ pub(super) fn execute(args: &CheckArgs) -> CommandResult {
     let runs = args.what.iter().filter_map(|what| Store::at(&args.history.store.store).find(what).ok());
     let is_built = |options: &Options| options.test_bin.as_ref().is_some_and(|path| path.is_file());
     if let Some(options) = runs.filter_map(|run| run.read_options().ok()).find(is_built)
-        && let Some(code) = crate::run::replay::delegate(&options).map_err(set_up_error)?
+        && let Some(code) = ordeal_reproduce::replay::delegate(&options).map_err(set_up_error)?
     {
         return Ok(code.into());
     }

@@ -1,0 +1,141 @@
+//! The pages of results. One that is missing or in an older format is drawn in memory, and never stored.
+
+use std::ffi::OsString;
+use std::fs;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use maud::Html;
+use ordeal_crash::StoredTest;
+use ordeal_history::formats::Input;
+use ordeal_report::compare::Comparison;
+use ordeal_report::page::PAGE_VERSION;
+use ordeal_report::{html, live, repeat};
+use ordeal_results::artifacts::{RunDir, RunState, Store};
+use ordeal_results::verdict::reload;
+use percent_encoding::percent_decode;
+
+use super::catalog::Kind;
+use super::drawing::Demand;
+use super::night_run::NightRun;
+use super::request::Request;
+use super::response::{Error, JSON, Response, Trust};
+use super::{Server, jepsen, layout};
+use crate::report::Report;
+
+/// The size of the largest page that is read from the directory.
+const STORED_BYTES_MAX: u64 = 256 << 20;
+
+impl Server {
+    /// Returns the page of a result, or `None` if the request is for something else.
+    pub(super) fn page(&self, request: &Request) -> Result<Option<Response>, Error> {
+        let Some(Ok(dir)) = request.path.parent().map(|parent| self.root.resolve(parent)) else {
+            return Ok(None);
+        };
+        let Some(kind) = Kind::of(&dir).filter(|kind| request.path.ends_with(kind.page())) else {
+            return Ok(None);
+        };
+        self.root.confine(&dir)?;
+        if kind == Kind::Run && request.parameter("update").is_some() {
+            let run = run_at(&dir)?;
+            let update = self.draw(request, &[&run], || live::update(&run).map_err(Error::unreadable))?;
+            return Ok(Some(Response::data(JSON, update)));
+        }
+        let mut links = layout::links(&self.root, &dir);
+        let (trust, mut page) = match kind {
+            Kind::Run => {
+                let run = run_at(&dir)?;
+                self.draw(request, &[&run], || run_page(&run))?
+            }
+            Kind::CrashTest => {
+                let page = || StoredTest::at(&dir).page().map_err(Error::unreadable);
+                (Trust::Drawn, self.draw(request, &[], page)?)
+            }
+            Kind::Night => self.draw(request, &[], || newest_night_page(&dir))?,
+            Kind::Jepsen => {
+                links = maud::html! { (links) (jepsen::check_form(&dir, request)) };
+                (Trust::Drawn, self.jepsen_page(&dir, request)?)
+            }
+        };
+        if let Some(run) = NightRun::around(&self.root, &self.root.relative(&dir)).filter(NightRun::is_own) {
+            page = repeat::with_night(&page, Some(&run.link(&self.root)));
+        }
+        Ok(Some(Response::page(trust, layout::with_links(&page, &links))))
+    }
+
+    /// The values of `compare` are the addresses of two runs. The older one becomes the first.
+    pub(super) fn compare(&self, request: &Request) -> Result<Response, Error> {
+        let [newer, older] = Vec::from_iter(request.parameters("compare"))[..] else {
+            return Err(Error::new(400, "a comparison needs exactly two runs: go back, and check two"));
+        };
+        let open = |address: &[u8]| {
+            let path = PathBuf::from(OsString::from_vec(percent_decode(address).collect()));
+            let dir = self.root.resolve(path.strip_prefix("/").unwrap_or(&path))?;
+            self.root.confine(&dir)?;
+            run_at(&dir)
+        };
+        let runs = [open(older)?, open(newer)?];
+        let compare = || Comparison::of(runs.each_ref()).map_err(Error::unreadable);
+        let comparison = self.draw(request, &runs.each_ref(), compare)?;
+        let link = |run: RunDir| {
+            (self.root.relative(run.path()).display().to_string(), self.root.address(&run.report()))
+        };
+        Ok(Response::page(
+            Trust::Drawn,
+            layout::with_links(&comparison.html(&runs.map(link)), &Html::default()),
+        ))
+    }
+
+    /// Draws a page that may read the histories of `runs`, when there is room for them.
+    pub(super) fn draw<T>(
+        &self,
+        request: &Request,
+        runs: &[&RunDir],
+        draw: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut memory_bytes = 0;
+        for run in runs {
+            memory_bytes += Input::new(&run.history(), None).bytes_in_memory().unwrap_or(0);
+        }
+        self.drawing
+            .run(&Demand { memory_bytes, check: None, has_visitor_left: &|| request.is_abandoned() }, draw)
+    }
+}
+
+fn run_at(dir: &Path) -> Result<RunDir, Error> {
+    let is_run = Kind::of(dir) == Some(Kind::Run);
+    is_run.then(|| Store::at(dir).find(".").ok()).flatten().ok_or_else(Error::not_found)
+}
+
+fn run_page(run: &RunDir) -> Result<(Trust, String), Error> {
+    let page = stored(&run.report());
+    let drawn = match run.state().map_err(Error::unreadable)? {
+        RunState::Running => live::page(run),
+        _ if page.as_ref().is_some_and(|page| page.contains(PAGE_VERSION) || !run.history().exists()) => {
+            return Ok((Trust::Stored, page.unwrap_or_default()));
+        }
+        RunState::Interrupted => live::page(run),
+        RunState::Judged(result) => reload(*result).map(|concluded| html(&concluded)),
+    };
+    match (drawn, page) {
+        (Ok(drawn), _) => Ok((Trust::Drawn, drawn)),
+        (Err(_), Some(page)) => Ok((Trust::Stored, page)),
+        (Err(error), None) => Err(Error::unreadable(error)),
+    }
+}
+
+/// The stored page is only a last resort: its night may have gone on or been killed, and its store may have moved.
+fn newest_night_page(dir: &Path) -> Result<(Trust, String), Error> {
+    match Report::read(dir) {
+        Ok(report) => Ok((Trust::Drawn, report.html())),
+        Err(error) => match stored(&dir.join(Kind::Night.page())) {
+            Some(page) => Ok((Trust::Stored, page)),
+            None => Err(Error::unreadable(error)),
+        },
+    }
+}
+
+fn stored(page: &Path) -> Option<String> {
+    page.metadata().ok().filter(|found| found.len() <= STORED_BYTES_MAX)?;
+    fs::read_to_string(page).ok()
+}

@@ -1,0 +1,163 @@
+//! Replays schedules in child processes, several at a time, and says what each has shown.
+//!
+//! Results are returned in the order in which the replays were started. Failing replays end sooner, so taking the first
+//! to finish would overstate the rate.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use nix::sys::signal::Signal;
+use ordeal_base::text::printable;
+use ordeal_lab::NetChoice;
+use ordeal_lab::procfs::Ticks;
+use ordeal_plan::Schedule;
+use ordeal_results::artifacts::RunResult;
+use ordeal_run::request::RunRequest;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::child::{self, Process, error_line, read_result, read_stderr};
+use super::replay::Replay;
+use super::sought::ReplayOutcome;
+
+const TICK: Duration = Duration::from_millis(20);
+/// How long the idle time of the cores is measured.
+const SAMPLE_TIME: Duration = Duration::from_millis(300);
+/// More replays of one schedule would rarely be used.
+const JOBS_MAX: usize = 8;
+
+/// The replays that are running, or have ended and were not asked for yet.
+pub struct Reproducer<'a> {
+    replay: &'a Replay,
+    net: NetChoice,
+    store: PathBuf,
+    pub jobs: usize,
+    /// If this is set, a replay ends with an error at that time or at an interrupt, without waiting for its verdict.
+    pub abandon_at: Option<Instant>,
+    /// If this is set, a replay that fails leaves its cluster up in that directory.
+    pub keep_up: Option<PathBuf>,
+    started: Vec<Job>,
+    interrupted: Arc<AtomicBool>,
+}
+
+/// A replay that has ended.
+pub struct Attempt {
+    pub result: RunResult,
+    pub outcome: ReplayOutcome,
+    /// Its wall time.
+    pub took: Duration,
+}
+
+struct Job {
+    schedule: Schedule,
+    process: Process,
+    since: Instant,
+    took: Option<Duration>,
+}
+
+impl<'a> Reproducer<'a> {
+    /// Creates one that keeps its runs in `store`. By default it has a job for each idle core.
+    pub fn new(
+        replay: &'a Replay,
+        net: NetChoice,
+        store: PathBuf,
+        jobs: Option<u16>,
+    ) -> anyhow::Result<Self> {
+        let interrupted = Arc::new(AtomicBool::new(false));
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
+        }
+        let jobs = jobs.map_or_else(|| idle_cores().clamp(1, JOBS_MAX), usize::from);
+        Ok(Reproducer {
+            replay,
+            net,
+            store,
+            jobs,
+            abandon_at: None,
+            keep_up: None,
+            started: Vec::new(),
+            interrupted,
+        })
+    }
+
+    pub fn is_interrupted(&self) -> bool {
+        self.interrupted.load(Ordering::Relaxed)
+    }
+
+    /// Makes one replay. Meanwhile the free jobs start on the `upcoming` schedules,
+    /// and replays of any others are abandoned.
+    pub fn run_replay(&mut self, schedule: &Schedule, upcoming: &[Schedule]) -> anyhow::Result<Attempt> {
+        let wanted = Vec::from_iter(std::iter::once(schedule).chain(upcoming));
+        self.started.retain(|job| job.took.is_some() || wanted.contains(&&job.schedule));
+        let mut is_signalled = false;
+        let (job, took) = loop {
+            if let Some(deadline) = self.abandon_at {
+                ensure!(!self.is_interrupted(), "interrupted");
+                ensure!(Instant::now() < deadline, "it took too long");
+            }
+            for job in self.started.iter_mut().filter(|job| job.took.is_none()) {
+                job.took = job.process.status().map(|_| job.since.elapsed());
+            }
+            let oldest = self.started.iter().position(|job| job.schedule == *schedule);
+            if let Some((at, took)) = oldest.and_then(|at| Some((at, self.started[at].took?))) {
+                break (self.started.remove(at), took);
+            }
+            for (at, &next) in wanted.iter().enumerate() {
+                let running = self.started.iter().filter(|job| job.took.is_none()).count();
+                let copies = self.started.iter().filter(|job| job.schedule == *next).count();
+                if !is_signalled
+                    && copies <= wanted[..at].iter().filter(|it| **it == next).count()
+                    && (at == 0 || running < self.jobs)
+                {
+                    self.started.push(self.start(next)?);
+                }
+            }
+            if self.is_interrupted() && !std::mem::replace(&mut is_signalled, true) {
+                for job in &mut self.started {
+                    job.process.signal(Signal::SIGTERM);
+                }
+            }
+            std::thread::sleep(TICK);
+        };
+        let dir = &job.process.dir;
+        let result = read_result(dir)
+            .with_context(|| format!("the replay did not start: {}", error_line(&read_stderr(dir))))?;
+        Ok(Attempt { outcome: self.replay.sought.assess(&result), result, took })
+    }
+
+    fn start(&self, schedule: &Schedule) -> anyhow::Result<Job> {
+        let dir = tempfile::tempdir()?;
+        let path = dir.path().join("schedule");
+        let mut command = child::command("run");
+        std::fs::write(&path, schedule.to_string())?;
+        let request =
+            RunRequest { schedule: Some(path), net: Some(self.net), ..self.replay.request(schedule) };
+        command.arg("--json").args(request.flags());
+        command.args(self.keep_up.iter().map(|dir| format!("--keep-up={}", dir.display())));
+        let process = Process::spawn(command, dir.path(), &self.store)?;
+        // The process removes it from now on.
+        let _ = dir.keep();
+        Ok(Job { schedule: schedule.clone(), process, since: Instant::now(), took: None })
+    }
+}
+
+impl Attempt {
+    /// Describes it in a line.
+    pub fn describe(&self) -> String {
+        let named = self.result.clone().named();
+        let text = named.problems.first().map_or(&named.summary.sentence, |first| &first.text);
+        let line = printable(text.lines().next().unwrap_or_default());
+        format!("exit code {}, run {}: {line}", named.summary.exit, named.summary.run)
+    }
+}
+
+/// Returns the number of cores that this process may use and that are idle now.
+fn idle_cores() -> usize {
+    let before = Ticks::read();
+    std::thread::sleep(SAMPLE_TIME);
+    let idle = before.and_then(|before| Ticks::read()?.idle_cores_since(before)).unwrap_or(1.0);
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (1..=cores).take_while(|count| *count as f64 <= idle.round()).count()
+}

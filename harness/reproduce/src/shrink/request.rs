@@ -1,0 +1,35 @@
+//! The request for a shrink, apart from its run.
+
+use std::time::Duration;
+
+use clap::{Args, Command};
+use ordeal_lab::NetChoice;
+use ordeal_plan::{fields, flags};
+
+// A doc comment would become the help of the command.
+#[derive(Debug, Args)]
+pub struct ShrinkRequest {
+    /// Time limit for all replays
+    #[arg(long, value_name = "TIME", default_value = "20m", value_parser = ordeal_client::duration::parse)]
+    pub budget: Duration,
+    /// Replays to run at once [default: one for each idle core, up to 8]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub jobs: Option<u16>,
+    /// Network backend
+    #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
+    pub net: NetChoice,
+    /// Look for the problem with this signature of `ordeal nightly`
+    #[arg(long, hide = true)]
+    pub signature: Option<String>,
+}
+
+impl ShrinkRequest {
+    /// Returns the flags that ask for it.
+    pub fn flags(&self) -> Vec<String> {
+        let ShrinkRequest { budget, jobs, net, signature } = self;
+        flags::write(
+            &ShrinkRequest::augment_args(Command::new("shrink")),
+            fields![budget, jobs, net, signature],
+        )
+    }
+}
