@@ -25,7 +25,9 @@ use ordeal_plan::{
     Entry, Fault, FaultKind, Options, ReadLevel, Settings, Trigger, Victims, WorkloadName, draw,
 };
 use ordeal_report::text;
-use ordeal_results::artifacts::{Event, RunResult, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
+use ordeal_results::artifacts::{
+    Event, RunResult, RunState, RunVerdict, RunsDir, Stop, Summary, Wait, spans,
+};
 use ordeal_results::verdict::{RunFacts, conclude};
 use ordeal_run::spec::{Checks, Environment, TestSpec};
 use ordeal_system::System;
@@ -175,7 +177,7 @@ fn proxy() -> Choice {
 
 /// Checks the artifacts that every run leaves, and returns its report.
 fn check_stored(config: &Case, summary: &Summary) -> String {
-    let run = Store::at(&config.store).find("latest").expect("latest leads to the run");
+    let run = RunsDir::at(&config.store).find("latest").expect("latest leads to the run");
     assert!(matches!(run.state().unwrap(), RunState::Judged(stored) if stored.summary == summary.clone()));
     assert_eq!(run.read_plan().unwrap().settings, config.settings);
     assert!(run.nodes().join("n1/log").exists());
@@ -212,7 +214,7 @@ fn healthy(workload: WorkloadName) {
     }
     assert_eq!(summary.faults.len(), 3);
     assert!(check_stored(&config, &summary).contains("✓ Valid"));
-    let events = Store::at(dir.path()).find("latest").unwrap().read_events().unwrap();
+    let events = RunsDir::at(dir.path()).find("latest").unwrap().read_events().unwrap();
     assert!(spans(&events).iter().all(|span| span.asked_ns() <= span.applied_ns()));
     assert!(spans(&events).iter().all(|span| span.applied_ns() <= span.verified_ns()));
 }
@@ -302,7 +304,7 @@ fn requirement() {
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 14), "{summary:#?}");
     check_stored(&config, &summary);
     // A summary from an older version does not record the required number of operations.
-    let run = Store::at(dir.path()).find("latest").unwrap();
+    let run = RunsDir::at(dir.path()).find("latest").unwrap();
     run.write_result(&RunResult::load(Summary { require_ops: None, ..summary })).unwrap();
     let output = runner::output_of(&["ordeal", "replay", run.path().to_str().unwrap(), "--net=proxy"]);
     assert_eq!(output.status.code(), Some(Cause::BadInput.code().into()));
@@ -321,7 +323,7 @@ fn with_kills(store: &Path, require: &[&str]) -> Case {
 
 /// Returns the exit code of `ordeal check` for the latest run.
 fn recheck(store: &Path) -> ExitCode {
-    let run = Store::at(store).find("latest").expect("latest leads to the run");
+    let run = RunsDir::at(store).find("latest").expect("latest leads to the run");
     let args = ["ordeal", "check", run.path().to_str().expect("a UTF-8 path")];
     runner::execute(&args)
 }
@@ -375,7 +377,7 @@ fn stopped() {
     assert!(summary.anomalies.iter().any(|anomaly| anomaly.key == stop.key), "{stop:?}");
     assert!(summary.clients_ms < config.settings.time_ms / 2, "stale reads come early: {summary:#?}");
     assert!(stop.returned_ns <= stop.found_ns && stop.found_ns <= stop.frozen_ns, "{stop:?}");
-    let run = Store::at(&config.store).find("latest").unwrap();
+    let run = RunsDir::at(&config.store).find("latest").unwrap();
     let status = std::fs::read_to_string(run.stopped().join("status")).expect("the nodes' status");
     assert_eq!(status.matches(" is stopped, all ").count(), 3, "{status}");
     let stderr = std::fs::read_to_string(run.stopped().join("n2.stderr")).expect("the node's stderr");
@@ -399,7 +401,7 @@ fn not_stopped() {
         summary.warnings.iter().all(|warning| warning.contains("this kind was not tested")),
         "{summary:#?}"
     );
-    let run = Store::at(&config.store).find("latest").unwrap();
+    let run = RunsDir::at(&config.store).find("latest").unwrap();
     let checked = run.read_events().unwrap().into_iter().find_map(|event| match event {
         Event::JudgedMeanwhile { events, keys_left_out, lost, .. } => Some((events, keys_left_out, lost)),
         _ => None,
@@ -415,7 +417,7 @@ fn unconfirmed() {
     let config = config(dir.path(), WorkloadName::REGISTER);
     let summary = run_fake(&config, Bug::None);
     assert_eq!(summary.exit, 0);
-    let run = Store::at(&config.store).find("latest").unwrap();
+    let run = RunsDir::at(&config.store).find("latest").unwrap();
     let key = ordeal_history::read_file(&run.history()).unwrap().history.operations[0].key.to_string();
     let (what, ns) = ("a value was there before and after another one".to_owned(), 1_000_000_000);
     let stop = Stop { op: 0, other: None, key, what, returned_ns: ns, found_ns: ns, frozen_ns: ns };
@@ -446,7 +448,7 @@ fn run_scenario_in(store: &Path, name: &str, bug: Bug) -> Summary {
 fn run_scenario(name: &str, bug: Bug) -> Summary {
     let dir = tempfile::tempdir().unwrap();
     let summary = run_scenario_in(dir.path(), name, bug);
-    let run = Store::at(dir.path()).find("latest").expect("latest leads to the run");
+    let run = RunsDir::at(dir.path()).find("latest").expect("latest leads to the run");
     assert!(matches!(run.state().unwrap(), RunState::Judged(stored) if stored.summary == summary));
     assert_eq!(run.read_plan().unwrap().scenario.as_deref(), Some(name));
     assert!(std::fs::read_to_string(run.report()).unwrap().contains(name));

@@ -71,7 +71,7 @@ use ordeal_output::progress::Screen;
 use ordeal_output::secrets;
 use ordeal_plan::flags::{self, FlagValue};
 use ordeal_plan::{Options, Settings};
-use ordeal_results::artifacts::{Store, withheld};
+use ordeal_results::artifacts::{RunsDir, withheld};
 use ordeal_system::System;
 
 pub use self::commands::{COMMANDS, Commands};
@@ -202,7 +202,7 @@ impl Program {
 /// Runs a crash test in a new directory below `store`. The process must be inside the sandbox.
 pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     let (screen, interrupt) = (Screen::new(), Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?);
-    let store = Store::prepare(&store.join(CRASH_TESTS))?;
+    let store = RunsDir::prepare(&store.join(CRASH_TESTS))?;
     let dir = store.create_run(jiff::ZonedDateTime::now().datetime(), config.seed)?.path().to_owned();
     let _lock = lock(&dir);
     let mut summary = Summary::new(config, dir.clone());

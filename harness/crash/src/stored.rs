@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use ordeal_results::artifacts::{Store, withheld};
+use ordeal_results::artifacts::{RunsDir, withheld};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +53,7 @@ impl StoredTest {
     #[must_use]
     pub fn candidates(store: &Path, name: &str) -> Vec<PathBuf> {
         let mut candidates = vec![store.join(CRASH_TESTS).join(name)];
-        candidates.extend(Store::at(store).candidates(name));
+        candidates.extend(RunsDir::at(store).candidates(name));
         candidates
     }
 

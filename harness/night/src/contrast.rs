@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::nights;
 use super::record::{Example, Record};
-use super::store::{FAILURES, Store};
+use super::store::{FAILURES, NightsDir};
 
 /// The failures whose kinds a record counts.
 const SIGNATURES_MAX: usize = 30;
@@ -47,7 +47,7 @@ impl NightKinds {
 }
 
 /// Revises the kept runs of the newest night, beginning with the first of each group.
-pub(super) fn revise_kept_runs(store: &Store, records: &[Record]) {
+pub(super) fn revise_kept_runs(store: &NightsDir, records: &[Record]) {
     let began = Instant::now();
     let tonight = nights::newest(records);
     let mut kept = Vec::new();

@@ -14,7 +14,7 @@ use ordeal_output::progress::say;
 use super::nights;
 use super::record::Record;
 use super::report::{NightProblem, Report, date, exit_of_night};
-use super::store::{Store, failed_start, read_records};
+use super::store::{NightsDir, failed_start, read_records};
 
 /// A results directory that a merge reads.
 pub struct Source<'a> {
@@ -49,7 +49,7 @@ impl<'a> Source<'a> {
 
 /// Adds the sources to a store that has `records`, and returns the report on the newest night.
 pub fn merge(
-    store: &Store,
+    store: &NightsDir,
     mut records: Vec<Record>,
     sources: &[Source<'_>],
     max_bytes: u64,

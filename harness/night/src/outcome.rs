@@ -55,7 +55,7 @@ pub(super) struct Failure {
     pub(super) suspects: Option<Vec<Vec<FaultKind>>>,
     /// Those texts of the entries that a node has logged.
     pub(super) logged: BTreeSet<String>,
-    pub(super) circumstances: Circumstances,
+    pub(super) preconditions: Preconditions,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -85,7 +85,7 @@ pub(super) struct RunDetails {
     /// The line that describes its conditions, if they were drawn.
     pub(super) conditions: Option<String>,
     /// The signature of the failure for which it did not wait in full, and what came before that.
-    pub(super) known_failure: Option<(String, Circumstances)>,
+    pub(super) known_failure: Option<(String, Preconditions)>,
     /// Why it could stall none of the system's programs, if it passed.
     pub(super) stall_obstacle: Option<String>,
     /// Describes a cluster that did not recover for as long as the run waited.
@@ -100,7 +100,7 @@ pub(super) struct RunDetails {
 /// The faults and the crash points that may have led to a failure. One occurrence has many of them. Those that the failure
 /// needs are among the few that all of its occurrences share.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Circumstances {
+pub(super) struct Preconditions {
     /// The classes of the events that the failing episode has struck.
     pub(super) events: BTreeSet<String>,
     /// The kinds of its faults.
@@ -146,7 +146,7 @@ impl Outcome {
         self.at_speed_1().map_or(0, |replay| replay.time_ms)
     }
 
-    pub(super) fn known_failure(&self) -> Option<&(String, Circumstances)> {
+    pub(super) fn known_failure(&self) -> Option<&(String, Preconditions)> {
         self.run.as_ref()?.known_failure.as_ref()
     }
 
@@ -194,14 +194,14 @@ impl Failure {
             workload: None,
             suspects: None,
             logged: BTreeSet::new(),
-            circumstances: Circumstances::default(),
+            preconditions: Preconditions::default(),
         }
     }
 }
 
-impl Circumstances {
+impl Preconditions {
     /// Keeps what another occurrence has too.
-    pub(super) fn narrow(&mut self, other: &Circumstances) {
+    pub(super) fn narrow(&mut self, other: &Preconditions) {
         self.events.retain(|class| other.events.contains(class));
         self.kinds = self.kinds.intersection(other.kinds);
         self.suspects = self.suspects.intersection(other.suspects);

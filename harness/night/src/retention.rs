@@ -17,7 +17,7 @@ use walkdir::{Metadata, WalkDir};
 use super::nights;
 use super::record::{EXAMPLES_MAX, Record};
 use super::report::page_of;
-use super::trend::Chronicle;
+use super::trend::Trends;
 
 /// The first line names the directory, which tells a user's copy from the original.
 const MANIFEST: &str = "nightly-files.txt";
@@ -82,7 +82,7 @@ pub(super) fn copy(from: &Path, to: &Path, select: impl Fn(&Path) -> bool) -> io
 /// Returns the runs worth keeping, each with its rank in its group: newest night first, then quickest first.
 pub(super) fn ranks(records: &[Record]) -> BTreeMap<&str, usize> {
     let mut ranks = BTreeMap::new();
-    for trend in Chronicle::of(records).trends.into_values() {
+    for trend in Trends::of(records).by_signature.into_values() {
         for (rank, example) in trend.kept.iter().map(|run| run.example).enumerate() {
             // A run with several problems is in several groups.
             ranks.entry(example.id.as_str()).and_modify(|best| *best = rank.min(*best)).or_insert(rank);
@@ -213,12 +213,12 @@ fn allocated(metadata: &Metadata) -> u64 {
 mod tests {
     use super::*;
     use crate::record::Example;
-    use crate::store::Store;
+    use crate::store::NightsDir;
 
     #[test]
     fn the_best_failure_and_the_users_files_survive_any_limit() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(dir.path()).unwrap();
+        let store = NightsDir::open(dir.path()).unwrap();
         let mut record = Record::default();
         for (id, time_ms) in [("a", 4), ("b", 1), ("c", 2), ("d", 3)] {
             let run = dir.path().join("run");

@@ -51,14 +51,14 @@ pub(super) const MARKDOWN: &str = "summary.md";
 const DIRECTORIES: [&str; 5] = [NIGHTS, PAGES, FAILURES, SCHEDULES, WORK];
 
 /// A store, locked for this process.
-pub struct Store {
+pub struct NightsDir {
     pub dir: PathBuf,
     _lock: File,
 }
 
-impl Store {
-    pub fn open(dir: &Path) -> anyhow::Result<Store> {
-        artifacts::Store::prepare(dir)?;
+impl NightsDir {
+    pub fn open(dir: &Path) -> anyhow::Result<NightsDir> {
+        artifacts::RunsDir::prepare(dir)?;
         let path = dir.join(LOCK);
         let mut names = DIRECTORIES.iter().chain(&[MEMORY, PAGE, JSON, MARKDOWN]);
         if let Some(name) = names.find(|name| dir.join(name).symlink_metadata().is_ok())
@@ -83,12 +83,12 @@ impl Store {
         }
         // Otherwise every run of the night would fail over it.
         Memories::read(&dir.join(MEMORY))?;
-        Ok(Store { dir: dir.to_owned(), _lock: lock })
+        Ok(NightsDir { dir: dir.to_owned(), _lock: lock })
     }
 
     /// Fails if the file system has no space for another run.
     pub(super) fn check_space(&self) -> anyhow::Result<()> {
-        Ok(artifacts::Store::prepare(&self.dir).map(drop)?)
+        Ok(artifacts::RunsDir::prepare(&self.dir).map(drop)?)
     }
 
     pub(super) fn save(&self, record: &Record) -> anyhow::Result<()> {

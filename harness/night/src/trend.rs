@@ -1,6 +1,6 @@
 //! The course of each failure group over the nights: when it came and went, and whether its absence may be luck.
 //!
-//! A [`Chronicle`] takes in the nights one by one, and touches only the groups that a night has seen or replayed. After
+//! A [`Trends`] takes in the nights one by one, and touches only the groups that a night has seen or replayed. After
 //! each it holds what that night's report needs, so the reports of all nights together cost no more than reading them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,11 +17,10 @@ const KEPT_MAX: usize = 10;
 
 /// The trends of all groups after some nights.
 #[derive(Default)]
-pub(super) struct Chronicle<'a> {
+pub(super) struct Trends<'a> {
     /// Oldest first, each with one record for each shard.
     pub(super) nights: Vec<&'a [Record]>,
-    /// By signature.
-    pub(super) trends: BTreeMap<&'a str, Trend<'a>>,
+    pub(super) by_signature: BTreeMap<&'a str, Trend<'a>>,
     /// The last night on which each profile has tested anything.
     last_tested: BTreeMap<&'a str, usize>,
 }
@@ -66,13 +65,13 @@ pub(super) struct Kept<'a> {
     parameters: Vec<&'a str>,
 }
 
-impl<'a> Chronicle<'a> {
-    pub(super) fn of(records: &'a [Record]) -> Chronicle<'a> {
-        let mut chronicle = Chronicle::default();
+impl<'a> Trends<'a> {
+    pub(super) fn of(records: &'a [Record]) -> Trends<'a> {
+        let mut trends = Trends::default();
         for night in super::nights::split(records) {
-            chronicle.add(night);
+            trends.add(night);
         }
-        chronicle
+        trends
     }
 
     /// Once a failure has been seen, only its own replays are evidence that it has gone. Other runs may simply miss it.
@@ -84,14 +83,14 @@ impl<'a> Chronicle<'a> {
             for (signature, group) in &record.groups {
                 let last_without = self.last_night_with_its_profiles(group);
                 let new = || Trend::new(record, group, night, last_without);
-                self.trends.entry(signature).or_insert_with(new).add_sighting(record, group);
+                self.by_signature.entry(signature).or_insert_with(new).add_sighting(record, group);
                 tested.insert(signature.as_str());
             }
             let replayed = record.replays.iter().filter(|(_, rate)| rate.runs > 0);
             tested.extend(replayed.map(|(signature, _)| signature.as_str()));
         }
         for signature in tested {
-            if let Some(trend) = self.trends.get_mut(signature) {
+            if let Some(trend) = self.by_signature.get_mut(signature) {
                 trend.add_night(signature, &self.nights);
             }
         }
@@ -281,7 +280,7 @@ mod tests {
             ("sFos", "011-", false, 0),
         ] {
             let records = records(nights);
-            let trend = &Chronicle::of(&records).trends["x"];
+            let trend = &Trends::of(&records).by_signature["x"];
             assert_eq!(trend.last_tested + 1 == nights.len(), nights.ends_with(['F', 'p']), "{nights}");
             let it = &trend.streak;
             let around = [it.last_without, Some(it.first_with), Some(it.last_with), it.first_without];
@@ -293,7 +292,7 @@ mod tests {
     #[test]
     fn only_the_nights_with_the_failure_give_its_rate() {
         let records = records("pFFp");
-        let trend = &Chronicle::of(&records).trends["x"];
+        let trend = &Trends::of(&records).by_signature["x"];
         assert_eq!(trend.rate(), Rate { failed: 2, runs: 4 });
         assert!((trend.luck() - 3.0 / 6.0 * 4.0 / 7.0).abs() < 1e-12);
     }
@@ -305,7 +304,7 @@ mod tests {
         records[1].groups.get_mut("x").unwrap().examples[0].recipe.schedule =
             Some("set set mode=a\n".to_owned());
         records[2].settings.target.push("--node-bin=/builds/2".to_owned());
-        let trend = &Chronicle::of(&records).trends["x"];
+        let trend = &Trends::of(&records).by_signature["x"];
         assert_eq!(String::from_iter(trend.kept.iter().map(|run| run.example.id.as_str())), "65410");
     }
 }

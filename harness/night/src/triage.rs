@@ -7,7 +7,7 @@ use super::config::{Profile, Settings};
 use super::recipe::{Recipe, Request};
 use super::record::{Group, Record, Triage, is_bug, is_inconclusive};
 use super::task::{Purpose, Task};
-use super::trend::{Chronicle, LUCK_MAX};
+use super::trend::{LUCK_MAX, Trends};
 use ordeal_reproduce::crash_request::CrashRequest;
 
 /// The fewest and the most replays of a stored failure per night, unless it fails sooner.
@@ -45,7 +45,7 @@ impl Group {
 /// all would hardly be luck. Shrunk and full schedules alternate. A recipe that this version cannot read is noted
 /// in `tonight`.
 pub(super) fn stored(past: &[Record], tonight: &mut Record) -> VecDeque<Task> {
-    let mut trends = Vec::from_iter(Chronicle::of(past).trends);
+    let mut trends = Vec::from_iter(Trends::of(past).by_signature);
     trends.retain(|(_, trend)| {
         // The shard that found a failure has it, even if the machines do not share their history.
         let is_own = tonight.settings.shard.owns(trend.newest.settings.shard.index - 1);

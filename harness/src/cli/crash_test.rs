@@ -17,7 +17,7 @@ use ordeal_lab::disk::DiskModel;
 use ordeal_lab::{LabKind, NetChoice};
 use ordeal_output::secrets;
 use ordeal_plan::{FaultKind, FaultSelection, Options, Schedule, Strategy};
-use ordeal_results::artifacts::Store;
+use ordeal_results::artifacts::RunsDir;
 use ordeal_run::request::RunRequest;
 use ordeal_run::spec::{Adapter, Environment, LoadedRequest, TestSpec};
 use ordeal_system::file::FILE_NAME;
@@ -109,7 +109,7 @@ pub(super) fn check(request: &CrashRequest) -> anyhow::Result<()> {
 
 /// Finds a stored crash test, unless `name` is that of a run.
 pub(super) fn stored(store: &Path, name: &str) -> Option<StoredTest> {
-    Store::at(store).find(name).err().and_then(|_| StoredTest::find(store, name))
+    RunsDir::at(store).find(name).err().and_then(|_| StoredTest::find(store, name))
 }
 
 impl Resolver<'_> {

@@ -10,7 +10,7 @@ use ordeal_base::text::printable;
 use ordeal_history::display::shell_word;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::say;
-use ordeal_results::artifacts::{LATEST, RunDir, RunResult, RunState, Store};
+use ordeal_results::artifacts::{LATEST, RunDir, RunResult, RunState, RunsDir};
 
 use super::output::print;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, usage_error};
@@ -51,7 +51,7 @@ pub struct ExportArgs {
 
 pub(super) fn execute(args: &ExportArgs) -> CommandResult {
     let store = &args.store.store;
-    match Store::at(store).find(&args.run) {
+    match RunsDir::at(store).find(&args.run) {
         Ok(run) => export_run(&run, args),
         Err(no_run) => {
             let found = CrashExport::find(store, &args.run).and_then(|found| Ok(found.ok_or(no_run)?));

@@ -19,7 +19,7 @@ use ordeal_output::exit::Cause;
 use ordeal_output::progress::{Screen, say};
 use ordeal_report::listing::FileListing;
 use ordeal_results::artifacts::jepsen::JepsenTest;
-use ordeal_results::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
+use ordeal_results::artifacts::{FaultSpan, RunDir, RunState, RunsDir, spans};
 use ordeal_results::verdict::histories;
 use ordeal_results::verdict::histories::RunHistory;
 use ordeal_system::file::FILE_NAME;
@@ -116,7 +116,7 @@ pub(super) enum Recorded {
 impl Recorded {
     pub(super) fn find(name: &str, store: &Path) -> anyhow::Result<Recorded> {
         super::night::refuse(name, store)?;
-        match Store::at(store).find(name) {
+        match RunsDir::at(store).find(name) {
             Ok(run) => Ok(Recorded::Run(run)),
             Err(error) => JepsenTest::find(store, name).map(Recorded::Jepsen).ok_or_else(|| error.into()),
         }
@@ -208,8 +208,9 @@ impl HistoryArgs {
         pipeline.strictness =
             if self.strict { Strictness::Strict } else { own.map(|own| own.strictness).unwrap_or_default() };
         // A history file in the directory of a run has that run's final reads.
-        let parent =
-            || Store::at(Path::new("")).find(path.parent()?.to_str()?).ok().filter(|it| it.history() == path);
+        let parent = || {
+            RunsDir::at(Path::new("")).find(path.parent()?.to_str()?).ok().filter(|it| it.history() == path)
+        };
         let recorded = run.clone().or_else(parent).filter(|dir| dir.events().exists());
         pipeline.final_from_ns = recorded.as_ref().map(histories::final_from_ns);
         (pipeline.budget, pipeline.negative_balances) = (budget, self.negative_balances);
@@ -457,7 +458,7 @@ pub(super) fn stream(what: &str) -> Option<&Path> {
 
 fn find_run(what: &str, store: &Path) -> anyhow::Result<RunDir> {
     super::night::refuse(what, store)?;
-    Store::at(store).find(what).map_err(|_| {
+    RunsDir::at(store).find(what).map_err(|_| {
         anyhow!("`{what}` is not a history, a directory with one, or a run\nhint: check the path; `ordeal list` shows the runs in {}", store.display())
     })
 }

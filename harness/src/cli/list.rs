@@ -9,7 +9,7 @@ use ordeal_crash::{CRASH_TESTS, StoredTest};
 use ordeal_history::display::shortened;
 use ordeal_output::progress::say;
 use ordeal_plan::seconds;
-use ordeal_results::artifacts::{RunDir, RunState, Store};
+use ordeal_results::artifacts::{RunDir, RunState, RunsDir};
 use serde::Serialize;
 
 use super::output::{json_lines, print};
@@ -49,7 +49,7 @@ struct Row {
 }
 
 pub(super) fn execute(args: &ListArgs) -> CommandResult {
-    let runs = Store::at(&args.store.store).runs().map_err(input_error)?;
+    let runs = RunsDir::at(&args.store.store).runs().map_err(input_error)?;
     let tests = StoredTest::all(&args.store.store);
     let tests = tests.iter().map(|test| crash_test_row(test, CRASH_TESTS));
     let mut rows = Vec::from_iter(runs.iter().map(|run| row(run, args.json)).chain(tests));
@@ -78,7 +78,7 @@ pub(super) fn execute(args: &ListArgs) -> CommandResult {
 fn kept_rows(store: &Path, is_json: bool) -> Vec<Row> {
     let dir = store.join(FAILURES);
     let records = nightly::read_records(store).unwrap_or_default();
-    let runs = Store::at(&dir).runs().unwrap_or_default();
+    let runs = RunsDir::at(&dir).runs().unwrap_or_default();
     let runs = runs.iter().map(|run| {
         let mut row = Row { run: format!("{FAILURES}/{}", run.name()), ..row(run, is_json) };
         if !is_json && records.iter().flat_map(Record::canary_ids).any(|id| *id == run.name()) {

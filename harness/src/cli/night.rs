@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use ordeal_report::repeat;
-use ordeal_results::artifacts::{LATEST, Store};
+use ordeal_results::artifacts::{LATEST, RunsDir};
 
 use super::outfile::write_atomically;
 use super::output::{print, print_json};
@@ -15,7 +15,7 @@ use ordeal_night::store::{FAILURES, PAGE, is_store};
 /// Returns the results directory that a name stands for. `latest` stands for a `--store` that is one.
 pub(super) fn find(name: &str, store: &Path) -> Option<PathBuf> {
     let dir = if name == LATEST { store } else { Path::new(name) };
-    (is_store(dir) && Store::at(store).find(name).is_err()).then(|| dir.to_owned())
+    (is_store(dir) && RunsDir::at(store).find(name).is_err()).then(|| dir.to_owned())
 }
 
 /// Fails if the name stands for a results directory, and says where its runs are.
@@ -43,7 +43,7 @@ pub(super) fn page(dir: &Path, again: bool) -> Result<PathBuf, Failure> {
         write_atomically(&path, |part| std::fs::write(part, report.html()).map_err(set_up_error))?;
         // The directory may have been moved, and the pages to which this one links have paths too.
         report.write_own_page(dir).map_err(set_up_error)?;
-        for run in Store::at(&dir.join(FAILURES)).runs().unwrap_or_default() {
+        for run in RunsDir::at(&dir.join(FAILURES)).runs().unwrap_or_default() {
             repeat::relocate(run.path(), run.path()).map_err(set_up_error)?;
         }
     }

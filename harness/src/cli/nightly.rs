@@ -27,7 +27,7 @@ use ordeal_night::recipe::Request;
 use ordeal_night::record::{Record, State};
 use ordeal_night::report::{Report, duration};
 use ordeal_night::shard::Shard;
-use ordeal_night::store::{DEFAULT_STORE, Store, note_failed_start, read_records};
+use ordeal_night::store::{DEFAULT_STORE, NightsDir, note_failed_start, read_records};
 use ordeal_night::{executor, profiles};
 use ordeal_reproduce::child::dry_run;
 use ordeal_reproduce::crash_request::CrashRequest;
@@ -453,8 +453,8 @@ impl Target {
 }
 
 impl Output {
-    fn open(&self) -> Result<(Store, Vec<Record>), Failure> {
-        let store = Store::open(&self.store).map_err(set_up_error)?;
+    fn open(&self) -> Result<(NightsDir, Vec<Record>), Failure> {
+        let store = NightsDir::open(&self.store).map_err(set_up_error)?;
         let records = read_records(&self.store).map_err(input_error)?;
         // A mistake in the path must show now, not in the morning.
         self.with_junit(|path| {
@@ -467,7 +467,7 @@ impl Output {
         Ok((store, records))
     }
 
-    fn publish(&self, store: &Store, report: &Report) -> CommandResult {
+    fn publish(&self, store: &NightsDir, report: &Report) -> CommandResult {
         let mut exit = report.exit();
         if let Err(error) =
             report.write(store).and(self.with_junit(|path| std::fs::write(path, report.junit())))

@@ -8,7 +8,7 @@ use ordeal_lab::NetChoice;
 use ordeal_lab::clocks::Speed;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
-use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, Store};
+use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunsDir};
 use ordeal_results::diagnosis::log_contrast::Contrast;
 use ordeal_run::amend::add_contrast;
 use serde::Serialize;
@@ -112,7 +112,7 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
 }
 
 fn replay(args: &ReplayArgs) -> CommandResult {
-    let store = Store::at(&args.store.store);
+    let store = RunsDir::at(&args.store.store);
     let (run, mut original) = load(&store, &args.run, args.net)?;
     original.other_speed = args.speed.filter(|speed| *speed != original.schedule.options.speed());
     for pattern in &original.schedule.options.stall_at {
@@ -233,7 +233,7 @@ fn replay(args: &ReplayArgs) -> CommandResult {
 }
 
 /// Finds a run and prepares its replays. A missing run fails before the network is tried.
-pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir, Replay), Failure> {
+pub(super) fn load(store: &RunsDir, name: &str, net: NetChoice) -> Result<(RunDir, Replay), Failure> {
     let run = store.find(name).map_err(input_error)?;
     if !run.is_routed() {
         lab::choose(net).map_err(set_up_error)?;

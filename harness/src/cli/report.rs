@@ -13,7 +13,7 @@ use ordeal_output::problem::Problem;
 use ordeal_output::progress::say;
 use ordeal_report::page::{file_page, html_around};
 use ordeal_report::{GENERATOR, repeat, shrunk};
-use ordeal_results::artifacts::{LATEST, RunDir, RunState, Store};
+use ordeal_results::artifacts::{LATEST, RunDir, RunState, RunsDir};
 use ordeal_results::verdict::{Concluded, RunFacts, conclude, packets_around, reload};
 
 use super::input::{HistoryArgs, is_history, stream};
@@ -74,7 +74,7 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
     {
         return present(args, &night::page(dir, args.again)?);
     }
-    let run = Store::at(store).find(&args.run).map_err(input_error);
+    let run = RunsDir::at(store).find(&args.run).map_err(input_error);
     if let Some(output) = &args.output
         && (run.is_ok() || test.is_some() || night.is_some())
     {

@@ -13,7 +13,7 @@ use ordeal_plan::timing::repeated;
 use ordeal_plan::{Options, Schedule, fault_count, has_episodes, seconds, timed_families};
 use ordeal_results::artifacts::require::Requirement;
 use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunState, Store};
+use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunState, RunsDir};
 use ordeal_results::diagnosis::log_contrast::Contrast;
 use ordeal_run::amend::add_contrast;
 use ordeal_system::ExternalSystem;
@@ -83,7 +83,7 @@ struct Replayer<'a> {
 pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     let request = &args.request;
     let until = Instant::now() + request.budget;
-    let (run, mut original) = super::replay::load(&Store::at(&args.store.store), &args.run, request.net)?;
+    let (run, mut original) = super::replay::load(&RunsDir::at(&args.store.store), &args.run, request.net)?;
     if original.sought.code == 0 {
         let error =
             anyhow::anyhow!("run {} did not fail\nhint: `ordeal list` shows those that did", run.name());

@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::{CommandFactory, Parser};
 use ordeal_history::Budget;
 use ordeal_plan::{FaultKind, Options, Plan, Schedule};
-use ordeal_results::artifacts::{EventLog, RunDir, RunResult, RunVerdict, Store, Summary};
+use ordeal_results::artifacts::{EventLog, RunDir, RunResult, RunVerdict, RunsDir, Summary};
 use ordeal_results::verdict::{RunFacts, conclude};
 
 use super::*;
@@ -335,7 +335,7 @@ fn plan() -> Plan {
 /// Creates the files that a killed harness leaves behind.
 fn interrupted(store: &Path, history: &str) -> RunDir {
     let when = jiff::civil::date(2026, 11, 22).at(7, 0, 12, 0);
-    let run = Store::prepare(store).unwrap().create_run(when, 42).unwrap();
+    let run = RunsDir::prepare(store).unwrap().create_run(when, 42).unwrap();
     run.write_plan(&plan()).unwrap();
     EventLog::create(&run.events()).unwrap();
     fs::write(run.history(), history).unwrap();

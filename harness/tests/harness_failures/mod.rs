@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 use ordeal_base::latch::Latch;
 use ordeal_output::interrupt::Interrupt;
 use ordeal_plan::{FaultKind, WorkloadName};
-use ordeal_results::artifacts::{Event, EventLog, RunDir, RunVerdict, Store, Summary, read_events};
+use ordeal_results::artifacts::{Event, EventLog, RunDir, RunVerdict, RunsDir, Summary, read_events};
 
 use super::fake_store::Bug;
 use super::{check_stored, config, run_fake, run_scenario, run_scenario_in};
@@ -24,7 +24,7 @@ fn on_event(
     matches: impl Fn(&Event) -> bool + Send + 'static,
     then: impl FnOnce(&RunDir) + Send + 'static,
 ) {
-    let store = Store::at(store);
+    let store = RunsDir::at(store);
     std::thread::spawn(move || {
         loop {
             let run = store.find("latest").ok();

@@ -9,12 +9,12 @@ use ordeal_plan::Options;
 use crate::policy::Work;
 use crate::recipe::Request;
 use crate::retention;
-use crate::store::{MEMORY, Store, at};
+use crate::store::{MEMORY, NightsDir, at};
 use ordeal_reproduce::child::{self, CPU_FILE, Process};
 use ordeal_reproduce::shrink::ShrinkRequest;
 
 /// Creates the job's directory, which is also the store of its runs.
-pub(super) fn start(work: Work, dir: &Path, store: &Store, target: &Options) -> anyhow::Result<Process> {
+pub(super) fn start(work: Work, dir: &Path, store: &NightsDir, target: &Options) -> anyhow::Result<Process> {
     fs::create_dir(dir).map_err(at(dir))?;
     let command = match work {
         Work::Shrink { example, budget, net, signature } => {

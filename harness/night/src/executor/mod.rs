@@ -2,9 +2,9 @@
 //!
 //! It decides nothing. One thread polls the children, and saves the record before it acts on a job's start or end.
 
-mod circumstances;
 mod hints;
 mod launch;
+mod preconditions;
 mod reader;
 mod unfinished;
 mod waiting;
@@ -33,7 +33,7 @@ use super::policy::{Command, CpuTime, Event, JobResult, Machine, Night, SAMPLE_M
 use super::record::{Record, State};
 use super::report::Report;
 use super::retention;
-use super::store::{Store, WORK, at};
+use super::store::{NightsDir, WORK, at};
 use ordeal_reproduce::child::{self, Process, STDERR, cpu_time};
 
 const TICK: Duration = Duration::from_millis(25);
@@ -41,7 +41,7 @@ const DISK_EVERY_MS: u64 = 500;
 
 struct Executor<'a> {
     night: Night,
-    store: &'a Store,
+    store: &'a NightsDir,
     /// The settings that select the build under test.
     target: &'a Options,
     screen: Screen,
@@ -63,7 +63,7 @@ struct Child {
 
 /// Runs the night of the last record, whose clock has been running since `start`. An error ends the night and
 /// becomes the record's state.
-pub fn run(store: &Store, records: Vec<Record>, target: &Options, start: Instant) -> Vec<Record> {
+pub fn run(store: &NightsDir, records: Vec<Record>, target: &Options, start: Instant) -> Vec<Record> {
     store.clear_failed_start();
     let night = Night::new(records, target.clone(), this_machine());
     let mut executor = Executor {

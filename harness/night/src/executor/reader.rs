@@ -15,14 +15,14 @@ use ordeal_output::problem::signature::panic_site;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::Schedule;
 use ordeal_results::artifacts::{
-    Coverage, Event, RunDir, RunResult, RunState, Store, Suggestion, Warning, WarningKind, Weakness, spans,
+    Coverage, Event, RunDir, RunResult, RunState, RunsDir, Suggestion, Warning, WarningKind, Weakness, spans,
 };
 use ordeal_results::diagnosis::log_contrast::LogKinds;
 use ordeal_results::verdict::histories::phase_ns;
 use ordeal_results::verdict::occurrences;
 use ordeal_run::amend::conclude_killed;
 
-use super::circumstances::Course;
+use super::preconditions::Course;
 use super::{hints, unfinished};
 use crate::config::Settings;
 use crate::outcome::{Failure, Outcome, RunDetails};
@@ -73,7 +73,7 @@ impl Reader<'_> {
         if let Some(result) = read_result(dir) {
             return self.of_run(&result);
         }
-        let run = Store::at(dir).runs().unwrap_or_default().pop();
+        let run = RunsDir::at(dir).runs().unwrap_or_default().pop();
         let has_status = |cause: Cause| status.and_then(|status| status.code()) == Some(cause.code().into());
         let is_refused = has_status(Cause::Usage) || has_status(Cause::BadInput);
         let stderr = read_stderr(dir);
@@ -122,7 +122,7 @@ impl Reader<'_> {
     /// Reads the runs with a bug in a directory of runs.
     fn failing_runs(&self, store: &Path) -> Vec<Outcome> {
         let mut outcomes = Vec::new();
-        for run in Store::at(store).runs().unwrap_or_default() {
+        for run in RunsDir::at(store).runs().unwrap_or_default() {
             if let Ok(RunState::Judged(result)) = run.state()
                 && result.is_bug()
             {
@@ -152,7 +152,7 @@ impl Reader<'_> {
             let suspects = occurrences::suspects(result, &problem);
             Failure {
                 workload: Some(occurrences::workload(result, &problem)),
-                circumstances: course.before(&problem, &suspects),
+                preconditions: course.before(&problem, &suspects),
                 suspects: Some(suspects),
                 logged: logged.clone(),
                 ..Failure::of(problem)

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use ordeal_crash::{COMMANDS, Commands, StoredTest};
-use ordeal_results::artifacts::{RunDir, RunState, Store, withheld};
+use ordeal_results::artifacts::{RunDir, RunState, RunsDir, withheld};
 use ordeal_system::ExternalSystem;
 use ordeal_system::file::{FILE_NAME, UPGRADE_FILE_NAME};
 
@@ -17,7 +17,7 @@ pub(super) fn share_all(store: &Path) -> anyhow::Result<()> {
     for test in StoredTest::all(store).iter().filter(|test| !test.has_result()) {
         share(test.dir(), test.foreign_files())?;
     }
-    for run in Store::at(store).runs()? {
+    for run in RunsDir::at(store).runs()? {
         if has_verdict(&run) {
             share_all(&run.path().join(REAL_TIME_DIR))?;
         } else {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ordeal_results::artifacts::{Event, Store, spans};
+use ordeal_results::artifacts::{Event, RunsDir, spans};
 use ordeal_results::verdict::histories::phase_ns;
 
 /// A run that has had no fault for this long waits for its cluster to recover.
@@ -11,7 +11,7 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// `store` is the directory of its job.
 pub(super) fn is_run_waiting(store: &Path, age_ms: u64) -> bool {
-    let run = Store::at(store).runs().unwrap_or_default().pop();
+    let run = RunsDir::at(store).runs().unwrap_or_default().pop();
     run.is_some_and(|run| is_waiting(&run.read_events().unwrap_or_default(), age_ms))
 }
 

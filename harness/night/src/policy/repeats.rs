@@ -12,7 +12,7 @@ use ordeal_plan::{FaultKind, FaultSelection, KindSet, Variation};
 use ordeal_results::artifacts::FaultTable;
 use ordeal_run::request::RunRequest;
 
-use crate::outcome::Circumstances;
+use crate::outcome::Preconditions;
 
 /// The last run of this many waits in full.
 const FULL_WAIT_CYCLE: u64 = 10;
@@ -41,7 +41,7 @@ pub(super) struct Repeats {
 /// The latest sightings of a failure, as far back as they have something in common.
 struct Repeat {
     sightings: u64,
-    common: Circumstances,
+    common: Preconditions,
 }
 
 impl Repeats {
@@ -49,22 +49,22 @@ impl Repeats {
         self.known.insert(signature.to_owned());
     }
 
-    pub(super) fn note_sighting(&mut self, signature: &str, circumstances: Circumstances) {
+    pub(super) fn note_sighting(&mut self, signature: &str, preconditions: Preconditions) {
         if let Some(repeat) = self.by_signature.get_mut(signature) {
             repeat.sightings += 1;
-            repeat.common.narrow(&circumstances);
+            repeat.common.narrow(&preconditions);
             if !repeat.common.kinds.is_empty() || !repeat.common.events.is_empty() {
                 return;
             }
         }
         // Several bugs may share the signature, so the count begins again.
-        self.by_signature.insert(signature.to_owned(), Repeat { sightings: 1, common: circumstances });
+        self.by_signature.insert(signature.to_owned(), Repeat { sightings: 1, common: preconditions });
     }
 
     /// Forgets what a shrunk run has failed without.
-    pub(super) fn note_shrunk(&mut self, signature: &str, circumstances: &Circumstances) {
+    pub(super) fn note_shrunk(&mut self, signature: &str, preconditions: &Preconditions) {
         if let Some(repeat) = self.by_signature.get_mut(signature) {
-            repeat.common.narrow(circumstances);
+            repeat.common.narrow(preconditions);
         }
     }
 
@@ -151,15 +151,15 @@ mod tests {
 
     const VARY_ALL: &str = "--vary=all";
 
-    fn sighting(events: &[&str], kinds: &[FaultKind]) -> Circumstances {
-        Circumstances {
+    fn sighting(events: &[&str], kinds: &[FaultKind]) -> Preconditions {
+        Preconditions {
             events: events.iter().map(|class| (*class).to_owned()).collect(),
             kinds: kinds.iter().copied().collect(),
             suspects: KindSet::default(),
         }
     }
 
-    fn after(sightings: &[Circumstances]) -> Repeats {
+    fn after(sightings: &[Preconditions]) -> Repeats {
         let mut repeats = Repeats::default();
         for sighting in sightings {
             repeats.note_sighting("stuck", sighting.clone());

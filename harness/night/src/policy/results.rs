@@ -198,7 +198,7 @@ impl<'a> JobEnd<'a> {
         group.set_shrunk(task.recipe.stored(), shrunk);
         // The example now describes its shrunk run.
         if let Some(failure) = failures.into_iter().flatten().find(|it| it.problem.signature == *signature) {
-            self.agenda.repeats.note_shrunk(signature, &failure.circumstances);
+            self.agenda.repeats.note_shrunk(signature, &failure.preconditions);
             if let Some(example) = group.examples.iter_mut().find(|other| other.id == *example) {
                 example.message = record::message(&failure.problem);
                 example.named_message.clone_from(&failure.named_message);
@@ -391,8 +391,8 @@ impl<'a> JobEnd<'a> {
     fn note_repeats(&mut self, run: &Finished<'_>, searched: bool) {
         let repeats = &mut self.agenda.repeats;
         let is_sighting = searched && run.outcome.run.is_some();
-        if is_sighting && let Some((signature, circumstances)) = run.outcome.known_failure() {
-            repeats.note_sighting(signature, circumstances.clone());
+        if is_sighting && let Some((signature, preconditions)) = run.outcome.known_failure() {
+            repeats.note_sighting(signature, preconditions.clone());
         }
         for failure in run.outcome.failures.iter().filter(|failure| run.is_settled(failure)) {
             let problem = &failure.problem;
@@ -400,7 +400,7 @@ impl<'a> JobEnd<'a> {
                 repeats.note_known(&problem.signature);
             }
             if is_sighting && problem.is_bug() {
-                repeats.note_sighting(&problem.signature, failure.circumstances.clone());
+                repeats.note_sighting(&problem.signature, failure.preconditions.clone());
             }
         }
     }

@@ -34,8 +34,8 @@ use self::weak::WeakProfile;
 use super::build::Build;
 use super::config::Profile;
 use super::record::{self, Counts, ProfileStats, Record, State, Warning};
-use super::store::{self, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
-use super::trend::{Chronicle, has_tested};
+use super::store::{self, JSON, MARKDOWN, NightsDir, PAGE, SCHEDULES};
+use super::trend::{Trends, has_tested};
 use super::usage::UNDER_FAULTS;
 use ordeal_reproduce::child::most_severe;
 use ordeal_reproduce::names::group_id;
@@ -148,20 +148,20 @@ pub(super) struct NightProblem {
 impl Report {
     /// `records` must not be empty. If `is_merged`, the newest night must have all of its shards.
     pub fn new(dir: &Path, records: &[Record], is_merged: bool) -> Report {
-        let chronicle = Chronicle::of(records);
+        let trends = Trends::of(records);
         let running = if is_merged { None } else { running_record(dir, records) };
         let nights =
-            chronicle.nights.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged, running));
-        Report::of(dir, &chronicle, nights.collect(), usize::MAX)
+            trends.nights.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged, running));
+        Report::of(dir, &trends, nights.collect(), usize::MAX)
     }
 
-    /// Reports on the last night of a chronicle. `nights` are the rows of the trend, the newest first. A group that has
+    /// Reports on the last night of a trends. `nights` are the rows of the trend, the newest first. A group that has
     /// not been seen in the last `age_max` nights is left out.
-    fn of(dir: &Path, chronicle: &Chronicle<'_>, nights: Vec<Night>, age_max: usize) -> Report {
-        let all = &chronicle.nights;
+    fn of(dir: &Path, trends: &Trends<'_>, nights: Vec<Night>, age_max: usize) -> Report {
+        let all = &trends.nights;
         let tonight = *all.last().expect("there is a record");
         let mut groups = Vec::new();
-        for (signature, trend) in &chronicle.trends {
+        for (signature, trend) in &trends.by_signature {
             if all.len() - trend.last_seen <= age_max {
                 groups.push(Finding::new(dir, signature, trend, all));
             }
@@ -202,21 +202,21 @@ impl Report {
         mut wanted: impl FnMut(&[Record]) -> bool + 'a,
     ) -> impl Iterator<Item = Report> + 'a {
         let running = running_record(dir, records);
-        let mut chronicle = Chronicle::default();
+        let mut trends = Trends::default();
         let mut rows: Vec<OnceCell<Night>> = Vec::new();
         super::nights::split(records).into_iter().filter_map(move |night| {
-            chronicle.add(night);
+            trends.add(night);
             rows.push(OnceCell::new());
             if !wanted(night) {
                 return None;
             }
             let mut nights = Vec::new();
-            for (row, night) in rows.iter().zip(&chronicle.nights).rev().take(NIGHTS_MAX) {
+            for (row, night) in rows.iter().zip(&trends.nights).rev().take(NIGHTS_MAX) {
                 nights.push(
                     row.get_or_init(|| Night::new(night, night[0].merged_ms.is_some(), running)).clone(),
                 );
             }
-            Some(Report::of(dir, &chronicle, nights, NIGHTS_MAX))
+            Some(Report::of(dir, &trends, nights, NIGHTS_MAX))
         })
     }
 
@@ -265,7 +265,7 @@ impl Report {
     }
 
     /// Writes the page, the JSON, the Markdown summary and the schedules that the commands name.
-    pub fn write(&self, store: &Store) -> anyhow::Result<()> {
+    pub fn write(&self, store: &NightsDir) -> anyhow::Result<()> {
         for group in &self.groups {
             let path = store.dir.join(SCHEDULES).join(&group.id);
             if let Some(schedule) = &group.schedule

@@ -6,7 +6,7 @@ use maud::{DOCTYPE, html};
 
 use super::Report;
 use crate::record::Record;
-use crate::store::{self, FAILURES, PAGES, Store};
+use crate::store::{self, FAILURES, NightsDir, PAGES};
 
 /// Returns the path of a record's page within the store.
 pub fn page_of(record_id: &str) -> String {
@@ -17,7 +17,7 @@ impl Report {
     /// Brings the pages of all nights but the newest up to date. Those are the pages that are missing or link to a run
     /// that has been deleted, and those from the record at `first_changed` on.
     pub fn write_earlier_pages(
-        store: &Store,
+        store: &NightsDir,
         records: &[Record],
         first_changed: Option<usize>,
     ) -> anyhow::Result<()> {
@@ -50,7 +50,7 @@ impl Report {
 }
 
 /// Returns whether a record has a page, and all runs exist to which that links.
-fn is_intact(store: &Store, record_id: &str) -> bool {
+fn is_intact(store: &NightsDir, record_id: &str) -> bool {
     let Ok(page) = std::fs::read_to_string(store.dir.join(page_of(record_id))) else { return false };
     let start = format!("href=\"../{FAILURES}/");
     let mut links = page.split(&start).skip(1).filter_map(|rest| rest.split('"').next());

@@ -16,7 +16,7 @@ use ordeal_history::formats::jepsen_verdict;
 use ordeal_output::exit::Cause;
 use ordeal_plan::WorkloadName;
 use ordeal_report::repeat::CANARY;
-use ordeal_results::artifacts::{RunState, Store};
+use ordeal_results::artifacts::{RunState, RunsDir};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -238,7 +238,7 @@ impl Entry {
     }
 
     fn of_unfinished_run(self) -> Option<Entry> {
-        let run = Store::at(&self.dir).find(".").ok()?;
+        let run = RunsDir::at(&self.dir).find(".").ok()?;
         let (class, headline) = match run.state().ok()? {
             RunState::Interrupted => (Class::Inconclusive, "It was interrupted, and has no verdict."),
             _ => (Class::Running, "It is in progress."),

@@ -11,7 +11,7 @@ use ordeal_history::formats::Input;
 use ordeal_report::compare::Comparison;
 use ordeal_report::page::PAGE_VERSION;
 use ordeal_report::{html, live, repeat};
-use ordeal_results::artifacts::{RunDir, RunState, Store};
+use ordeal_results::artifacts::{RunDir, RunState, RunsDir};
 use ordeal_results::verdict::reload;
 use percent_encoding::percent_decode;
 
@@ -104,7 +104,7 @@ impl Server {
 
 fn run_at(dir: &Path) -> Result<RunDir, Error> {
     let is_run = Kind::of(dir) == Some(Kind::Run);
-    is_run.then(|| Store::at(dir).find(".").ok()).flatten().ok_or_else(Error::not_found)
+    is_run.then(|| RunsDir::at(dir).find(".").ok()).flatten().ok_or_else(Error::not_found)
 }
 
 fn run_page(run: &RunDir) -> Result<(Trust, String), Error> {

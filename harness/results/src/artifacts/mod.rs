@@ -95,7 +95,7 @@ pub const LATEST: &str = "latest";
 
 /// A directory of runs.
 #[derive(Debug, Clone)]
-pub struct Store {
+pub struct RunsDir {
     dir: PathBuf,
 }
 
@@ -157,11 +157,11 @@ impl StoreError {
     }
 }
 
-impl Store {
+impl RunsDir {
     /// Opens a store for reading. It need not exist.
     #[must_use]
     pub fn at(dir: &Path) -> Self {
-        Store { dir: dir.to_owned() }
+        RunsDir { dir: dir.to_owned() }
     }
 
     /// Opens a store for writing, creating it if necessary.
@@ -173,7 +173,7 @@ impl Store {
         let dir = dir.canonicalize().map_err(|source| StoreError::io(dir, source))?;
         let stat = nix::sys::statvfs::statvfs(&dir).map_err(|errno| StoreError::io(&dir, errno.into()))?;
         check_free_space(&dir, stat.blocks_available().saturating_mul(stat.fragment_size()))?;
-        Ok(Store { dir })
+        Ok(RunsDir { dir })
     }
 
     /// Creates the directory of a new run under an unused name, and points `latest` at it. Only its owner can open it

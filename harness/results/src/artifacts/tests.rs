@@ -33,7 +33,7 @@ fn plan() -> ordeal_plan::Plan {
 #[test]
 fn runs_with_the_same_second_and_seed_get_distinct_names() {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::prepare(&dir.path().join("runs")).unwrap();
+    let store = RunsDir::prepare(&dir.path().join("runs")).unwrap();
     let names: Vec<String> = (0..3)
         .map(|_| {
             let run = store.create_run(start_time(), 42).unwrap();
@@ -47,20 +47,20 @@ fn runs_with_the_same_second_and_seed_get_distinct_names() {
     let listed: Vec<String> = store.runs().unwrap().iter().map(RunDir::name).collect();
     assert_eq!(listed, names, "links and unrelated files are not listed");
     assert_eq!(store.find(base).unwrap().read_plan().unwrap(), plan());
-    let by_path = Store::at(Path::new("/nowhere")).find(store.runs().unwrap()[1].path().to_str().unwrap());
+    let by_path = RunsDir::at(Path::new("/nowhere")).find(store.runs().unwrap()[1].path().to_str().unwrap());
     assert_eq!(by_path.unwrap().name(), names[1]);
 }
 
 #[test]
 fn store_errors_have_hints() {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::at(&dir.path().join("none"));
+    let store = RunsDir::at(&dir.path().join("none"));
     assert!(store.runs().unwrap().is_empty());
     let error = store.find(LATEST).unwrap_err().to_string();
     assert!(error.contains("no run `latest`") && error.contains("hint:"), "{error}");
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
-    let error = Store::prepare(&file.join("runs")).unwrap_err().to_string();
+    let error = RunsDir::prepare(&file.join("runs")).unwrap_err().to_string();
     assert!(error.contains("hint: use --store"), "{error}");
 }
 
@@ -77,7 +77,7 @@ fn a_full_disk_is_reported_before_the_run() {
 #[test]
 fn a_run_without_a_verdict_is_running_or_interrupted() {
     let dir = tempfile::tempdir().unwrap();
-    let run = Store::prepare(dir.path()).unwrap().create_run(start_time(), 1).unwrap();
+    let run = RunsDir::prepare(dir.path()).unwrap().create_run(start_time(), 1).unwrap();
     let log = EventLog::create(&run.events()).unwrap();
     assert!(matches!(run.state().unwrap(), RunState::Running));
     drop(log);

@@ -22,7 +22,7 @@ use ordeal_output::progress::{Screen, explain, say};
 use ordeal_plan::{KindSet, Options};
 use ordeal_results::artifacts::fault_log::LoggedKinds;
 use ordeal_results::artifacts::require::Requirement;
-use ordeal_results::artifacts::{Availability, Event, RunDir, RunState, RunVerdict, Store, StoreError};
+use ordeal_results::artifacts::{Availability, Event, RunDir, RunState, RunVerdict, RunsDir, StoreError};
 use ordeal_results::diagnosis::diagnose;
 use ordeal_results::verdict::checks::of_requirements;
 use ordeal_results::verdict::requests::requests as requests_of;
@@ -131,7 +131,7 @@ struct CheckFailure<'a> {
 
 pub(super) fn execute(args: &CheckArgs) -> CommandResult {
     // Only its test executable has the checker of a Rust workload. Without that, the stored answer is used.
-    let runs = args.what.iter().filter_map(|what| Store::at(&args.history.store.store).find(what).ok());
+    let runs = args.what.iter().filter_map(|what| RunsDir::at(&args.history.store.store).find(what).ok());
     let is_built = |options: &Options| options.test_bin.as_ref().is_some_and(|path| path.is_file());
     if let Some(options) = runs.filter_map(|run| run.read_options().ok()).find(is_built)
         && let Some(code) = ordeal_reproduce::replay::delegate(&options).map_err(set_up_error)?

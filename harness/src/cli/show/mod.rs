@@ -13,7 +13,7 @@ use ordeal_report::filter::Filter;
 use ordeal_report::listing::Listing;
 use ordeal_report::text;
 use ordeal_results::artifacts::{
-    Event, LATEST, Operations, RunDir, RunResult, RunState, Store, named_events, spans,
+    Event, LATEST, Operations, RunDir, RunResult, RunState, RunsDir, named_events, spans,
 };
 use ordeal_results::verdict::workload::recorded;
 use ordeal_results::verdict::{metrics, window};
@@ -126,7 +126,7 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
         let view = View::new(args, args.history.open(&history_to_list(args))?);
         return if args.failing { view.counterexamples() } else { view.operations() };
     }
-    let run = Store::at(&args.history.store.store).find(&args.what).map_err(input_error)?;
+    let run = RunsDir::at(&args.history.store.store).find(&args.what).map_err(input_error)?;
     let (introduction, run) = match shrunk_run(args, &run) {
         Some(shrunk) => (introduce_shrunk(&run), shrunk),
         None => (format!("{}\n", run.name()), run),
@@ -195,7 +195,7 @@ fn shrunk_run(args: &ShowArgs, run: &RunDir) -> Option<RunDir> {
 /// Returns the run or the file whose operations are listed.
 fn history_to_list(args: &ShowArgs) -> String {
     if !is_history(&args.what)
-        && let Ok(run) = Store::at(&args.history.store.store).find(&args.what)
+        && let Ok(run) = RunsDir::at(&args.history.store.store).find(&args.what)
         && let Some(shrunk) = shrunk_run(args, &run)
     {
         say("note: these are the operations of the shrunk run; --original shows those of the run itself");

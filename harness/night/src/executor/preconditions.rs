@@ -6,7 +6,7 @@ use ordeal_output::problem::Problem;
 use ordeal_plan::{Entry, FaultKind, KindSet};
 use ordeal_results::artifacts::{Event, RunResult, spans};
 
-use crate::outcome::Circumstances;
+use crate::outcome::Preconditions;
 
 /// The parts of a run that say what happened when.
 pub(super) struct Course<'a> {
@@ -18,15 +18,15 @@ pub(super) struct Course<'a> {
 
 impl Course<'_> {
     /// Returns those of a problem with these suspects.
-    pub(super) fn before(&self, problem: &Problem, suspects: &[Vec<FaultKind>]) -> Circumstances {
-        let mut circumstances = self.at(problem.at_ns.unwrap_or(u64::MAX));
-        circumstances.suspects = suspects.iter().flatten().copied().collect();
-        circumstances.kinds = circumstances.kinds.union(circumstances.suspects);
-        circumstances
+    pub(super) fn before(&self, problem: &Problem, suspects: &[Vec<FaultKind>]) -> Preconditions {
+        let mut preconditions = self.at(problem.at_ns.unwrap_or(u64::MAX));
+        preconditions.suspects = suspects.iter().flatten().copied().collect();
+        preconditions.kinds = preconditions.kinds.union(preconditions.suspects);
+        preconditions
     }
 
     /// Returns those of the episode at a time. All of its faults are suspects.
-    pub(super) fn at(&self, at_ns: u64) -> Circumstances {
+    pub(super) fn at(&self, at_ns: u64) -> Preconditions {
         // 1. Find the episode. A run of timed faults counts as a whole.
         let episodes = self.run.coverage.as_ref().map(|coverage| &coverage.episodes[..]).unwrap_or_default();
         let position = episodes.iter().rposition(|episode| episode.from_ns <= at_ns);
@@ -47,6 +47,6 @@ impl Course<'_> {
                 kinds.insert(span.kind);
             }
         }
-        Circumstances { events, kinds, suspects: kinds }
+        Preconditions { events, kinds, suspects: kinds }
     }
 }
