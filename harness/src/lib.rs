@@ -24,7 +24,7 @@ pub use ordeal_lab::disk::{DiskFault, DiskModel, Loss, Torn};
 pub use ordeal_lab::limits::ResourceLimit;
 pub use ordeal_lab::{Impairment, LabKind, NetChoice, Shape};
 pub use ordeal_plan::{
-    AdminChange, Fault, FaultKind, Options, Reach, ReadLevel, Role, Settings, Strategy, Victims, Ways,
+    AdminChange, Fault, FaultKind, Goal, Options, Reach, ReadLevel, Role, Settings, Strategy, Victims, Ways,
     WorkloadName,
 };
 pub use ordeal_results::artifacts::{Requirement, RunVerdict, Summary, Weakness};

@@ -66,8 +66,7 @@ impl Replay {
     /// Loads a stored run.
     ///
     /// # Errors
-    /// If the run has no verdict, was a scenario, has no valid schedule, or did not record its
-    /// `--require-ops`.
+    /// If the run has no verdict, was a scenario, has no valid schedule, or missed a count that it has not stored.
     pub fn of(dir: &RunDir) -> anyhow::Result<Replay> {
         let plan = dir.read_plan()?;
         if let Some(scenario) = plan.scenario {
@@ -89,8 +88,8 @@ impl Replay {
             && result.weaknesses().is_empty()
         {
             bail!(
-                "run {} is from an older version, which did not record --require-ops\n\
-                 hint: `ordeal run --schedule {} --require-ops N` runs it again",
+                "run {} missed a count that it has not stored: a goal of --until, or --require-ops in an older version\n\
+                 hint: add that flag to `ordeal run --schedule {}`",
                 dir.name(),
                 dir.schedule().display()
             );

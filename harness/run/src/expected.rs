@@ -23,6 +23,7 @@ pub(super) fn coverage(run: &RunState<'_>, executed: &[Entry], capabilities: &Ca
         own_episodes: episodes::registered(),
         states: RareStates { run }.expected(),
         is_time_auto: options.auto_time,
+        has_goals: run.goals.is_some(),
         is_required: options.require_coverage == Some(true),
         keeps_real_time: options.speed.is_some_and(|speed| !speed.is_fast()),
     }

@@ -9,7 +9,7 @@ use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_lab::NetChoice;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::DiskModel;
-use ordeal_plan::{FaultKind, FaultSelection, ReadLevel, Strategy};
+use ordeal_plan::{FaultKind, FaultSelection, Goal, ReadLevel, Strategy};
 use ordeal_results::artifacts::Requirement;
 use ordeal_run::request::RunRequest;
 
@@ -114,6 +114,11 @@ impl Test {
     /// Runs until each episode has had a turn, instead of for a fixed time.
     pub fn auto_time(self) -> Test {
         self.with_time(None)
+    }
+
+    /// Ends the run at a goal, such as `"ops=500".parse()?`. It may be called for several. The time is then only a limit.
+    pub fn until(self, goal: Goal) -> Test {
+        self.with(|request| request.options.until.push(goal))
     }
 
     /// Sets the seed of every random choice.

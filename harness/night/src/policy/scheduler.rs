@@ -322,8 +322,12 @@ impl Entry {
     fn time_ms(&self, settings: &Settings, left_ms: u64, setup_ms: Option<u64>, share: Share) -> Option<u64> {
         let Share { unused_ms, is_heaviest } = share;
         let scenario_ms = self.scenarios.front().map(|scenario| u64::from(scenario.seconds) * 1_000);
-        let has_fixed_length =
-            |run: &RunRequest| run.schedule.is_some() || !run.require.is_empty() || run.require_ops.is_some();
+        let has_fixed_length = |run: &RunRequest| {
+            run.schedule.is_some()
+                || !run.require.is_empty()
+                || run.require_ops.is_some()
+                || !run.options.until.is_empty()
+        };
         let is_fixed = scenario_ms.is_some() || self.request.run().is_some_and(has_fixed_length);
         // A few runs draw unusually long timeouts, so the length follows the median, and grows in steps.
         let median_ms = self.episodes_ms.get(self.episodes_ms.len() / 2);

@@ -41,6 +41,8 @@ pub struct Expected {
     pub states: ExpectedStates,
     /// Whether every episode was to have a turn.
     pub is_time_auto: bool,
+    /// Whether goals have ended it, so that a longer time would change nothing.
+    pub has_goals: bool,
     /// Whether a weak run fails.
     pub is_required: bool,
     /// Whether a flag or a file asks for speed 1, as that of a system that does not work faster must.
@@ -57,6 +59,10 @@ pub struct ExpectedStates {
 
 pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Vec<Weakness> {
     let time = &match has_drawn_episodes(run) && !expected.is_time_auto {
+        _ if expected.has_goals => {
+            let completed = run.result.summary.operations.completed.max(COMPLETED_MIN);
+            Suggestion::value("until", format!("ops={}", 3 * completed))
+        }
         true => Suggestion::AutoTime,
         false => {
             Suggestion::Time(Some((3 * run.result.summary.settings.time_ms).min(TIME_MS_MAX).div_ceil(1_000)))
@@ -104,6 +110,7 @@ pub fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &Conclud
         && is_new
         && has_victim
         && has_drawn_episodes(run)
+        && !expected.has_goals
         && !expected.is_time_auto)
         .then(|| "try --time auto, which gives every episode a turn".to_owned())
 }
