@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use fake_store::{Bug, FakeStore};
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_builtin::scenario::{ScenarioContext, find, perform};
+use ordeal_client::wire::NodeId;
 use ordeal_history::Budget;
 use ordeal_lab as lab;
 use ordeal_lab::{Choice, LabKind, NetChoice};

@@ -5,7 +5,6 @@ pub mod files;
 pub mod latch;
 pub mod log_line;
 pub mod mask;
-pub mod node_id;
 pub mod rng;
 pub mod text;
 pub mod threads;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
+use ordeal_client::wire::NodeId;
 use ordeal_lab::Lab;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::{Disks, self_test};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::concurrently;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::Lab;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::Disks;

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use ordeal_base::mask::without_colours;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::end;
+use ordeal_client::wire::NodeId;
 use ordeal_output::problem::fatal_line::{self, Ending};
 use ordeal_output::problem::signature::{exit_symptom, former_exit_reason, normalize, panic_site};
 use ordeal_output::problem::{LOG_BYTES_MAX, Problem, ProblemKind};

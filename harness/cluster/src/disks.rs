@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use nix::errno::Errno;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
+use ordeal_client::wire::NodeId;
 use ordeal_lab::directory::DISPLACED;
 use ordeal_lab::disk::call::{CallKind, FileCall, Side};
 use ordeal_lab::disk::image::Image;

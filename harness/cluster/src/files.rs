@@ -8,8 +8,8 @@
 use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::corruption::{Corruption, Target};
 use ordeal_lab::{corruption, directory};
 use ordeal_output::secrets;

@@ -5,7 +5,7 @@ use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use crate::NodeState;
 use crate::process::Process;

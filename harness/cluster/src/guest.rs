@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, Weak};
 use anyhow::ensure;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getsid};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::machine::{Entry, Stdin};
 use ordeal_lab::sandbox::command::{Launch, Session};
 

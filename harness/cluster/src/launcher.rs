@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::machine::Root;
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_lab::stalls::GO_VARIABLES;

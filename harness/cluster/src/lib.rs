@@ -51,7 +51,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::ClockFault;
 use ordeal_lab::corruption::Corruption;
 use ordeal_lab::disk::{DiskFault, Disks, Loss};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, ensure};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::limits::ResourceLimit;
 use ordeal_lab::procfs::status_field;
 use rustix::process::{Pid, Rlimit, prlimit};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::concurrently;
+use ordeal_client::wire::NodeId;
 use ordeal_system::{ClusterAdmin, Contact, Gauge, GroupView, Moving, NodeView, forget_own_groups, leaders};
 
 use crate::environment::Environment;

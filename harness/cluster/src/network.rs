@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, ensure};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::net::impairment::ConnectionFault;
 use ordeal_lab::net::kernel::listeners::Listeners;
 use ordeal_lab::{Impairment, Impairments, LabKind, Link, PROBE_TIMEOUT, all_links};

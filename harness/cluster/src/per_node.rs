@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 
 /// Entries are handed out as shared pointers, so the table's lock is never held while another is taken.
 pub(crate) struct PerNode<T>(Mutex<BTreeMap<NodeId, Arc<T>>>);

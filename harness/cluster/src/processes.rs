@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
+use ordeal_client::wire::NodeId;
 use ordeal_lab::disk::{Loss, LossReport};
 use ordeal_output::secrets;
 

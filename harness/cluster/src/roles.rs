@@ -1,6 +1,6 @@
 //! The roles of a cluster's nodes. A system that declares none has one.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_system::{Capabilities, NodeRole};
 
 /// Returns the roles of a cluster of these nodes.

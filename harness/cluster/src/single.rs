@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use nix::sys::signal::Signal;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::Lab;
 use ordeal_lab::disk::{Disk, Disks};
 use ordeal_system::System;

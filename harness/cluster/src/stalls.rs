@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::stalls::{Budget, Calm};
 use ordeal_lab::tracer::Tracer;
 

@@ -13,7 +13,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::machine::{Root, is_runtime_cache};
 use ordeal_system::System;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};

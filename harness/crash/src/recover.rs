@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::single::SingleNode;
 use ordeal_lab::disk::image::Image;
 use ordeal_output::problem::{Problem, ProblemKind};

@@ -1,6 +1,6 @@
 //! How the faults of a kind are written and drawn.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_system::NodeRole;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;

@@ -11,7 +11,7 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::observe::{Hit, Kind, Pattern, Seen, is_glob_match};
 use ordeal_lab::disk::call::{CallKind, Side};
 use ordeal_lab::net::kernel::turns::{BULK, TurnPoint};

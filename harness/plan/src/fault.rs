@@ -7,7 +7,7 @@ use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::observe::Hit;
 use ordeal_lab::clocks::ClockFault;
 use ordeal_lab::corruption::Corruption;

@@ -3,7 +3,7 @@
 use std::any::Any;
 
 use anyhow::Context;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Action, Cluster};
 use ordeal_system::Capabilities;
 

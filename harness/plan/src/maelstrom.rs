@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Args, Command, Parser, ValueEnum};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
+use ordeal_client::wire::NodeId;
 use ordeal_lab::router::{Distribution, Latency, SERVICES};
 use ordeal_lab::{Impairment, Shape};
 use ordeal_output::failure::invalid;

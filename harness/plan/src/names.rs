@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_system::NodeRole;
 
 use super::injectable::Aim;

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::is_quoted_line;
+use ordeal_client::wire::NodeId;
 use ordeal_system::{Capabilities, NodeRole};
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 //!
 //! The order of random draws is fixed, because a seed must give the same plan in every release.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::Shape;
 use rand::RngExt;
 use rand::seq::SliceRandom;

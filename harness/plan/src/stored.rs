@@ -8,7 +8,7 @@
 //! | An episode's conditions and steps | Words after its name |
 //! | An event trigger | A count of messages from `n0` to `n0`, with the trigger's words as the message |
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::ClockFault;
 use ordeal_lab::corruption::Corruption;
 use ordeal_lab::disk::{DiskFault, Loss};

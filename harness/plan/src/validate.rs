@@ -1,6 +1,6 @@
 //! Checks the entries of a plan against a system, before anything starts.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_history::display::counted;
 use ordeal_output::failure::invalid;
 

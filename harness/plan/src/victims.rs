@@ -4,8 +4,8 @@
 
 use std::fmt;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::write_name;
+use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::lexer::{SyntaxError, Words};

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::{EventTrigger, Fault, FaultKind, Strike, SyntaxError, Victims, Words};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::head;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::{FaultKind, NodeNames};
 use ordeal_results::artifacts::{Event, FaultSpan, RunDir, spans};
 use serde::{Deserialize, Serialize};

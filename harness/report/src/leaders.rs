@@ -73,7 +73,7 @@ impl Leadership {
 
 #[cfg(test)]
 mod tests {
-    use ordeal_base::node_id::NodeId;
+    use ordeal_client::wire::NodeId;
 
     use super::*;
 

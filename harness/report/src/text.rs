@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::one_line;
+use ordeal_client::wire::NodeId;
 use ordeal_history::display::counted;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;

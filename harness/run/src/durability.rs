@@ -11,8 +11,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_history::display::counted;
 use ordeal_output::checks::Check;

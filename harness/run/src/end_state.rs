@@ -6,10 +6,10 @@
 
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_base::units::nanos;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_history::display::moment;
 use ordeal_output::checks::Check;

@@ -4,9 +4,9 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::millis;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Cluster, NodeState};
 use ordeal_history::display::counted;
 use ordeal_output::checks;

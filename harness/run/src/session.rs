@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Cluster, ClusterConfig, Crash, StartOptions};
 use ordeal_history::display::counted;
 use ordeal_history::{Budget, Header, Recorder};

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_lab as lab;
 use ordeal_lab::router::Router;

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::end;
+use ordeal_client::wire::NodeId;
 use ordeal_output::secrets::Foreign;
 use serde::{Deserialize, Serialize};
 

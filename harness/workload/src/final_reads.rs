@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
+use ordeal_client::wire::NodeId;
 use ordeal_system::op::{Completion, Op, Value};
 
 use super::Stopped;

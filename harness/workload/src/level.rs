@@ -1,6 +1,6 @@
 //! The load that an episode has asked for, and what follows from it for each role.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::LoadLevel;
 
 use super::observers::Role;

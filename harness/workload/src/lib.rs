@@ -59,7 +59,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::{LoadLevel, Options, Settings};
 use ordeal_system::Feature;
 use ordeal_system::op::{Client, Completion, Op};

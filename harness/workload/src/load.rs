@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::{Budget, Header, Recorder, Verdict};
 use ordeal_plan::{LoadLevel, Options, Settings};

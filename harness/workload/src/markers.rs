@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_history::{Answer, Call, Value};
 use ordeal_system::op::{Completion, Op};
 use rand::seq::IndexedRandom;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_system::op::{Completion, Op};
 
 /// The first so many writes of a node, within this time and before any fault, show whether it is meant to take writes.

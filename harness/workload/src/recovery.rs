@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::units::millis;
+use ordeal_client::wire::NodeId;
 use ordeal_history::{Call, Recorder};
 use ordeal_plan::{Options, Settings};
 use ordeal_system::System;

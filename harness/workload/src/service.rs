@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 
 /// A node is reliable if it answers its first so many reads, or writes, or later so many in a row. One that has only
 /// some of the shards rarely does, and may rightly have none after a failover.

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 
 /// The writes that are kept for each node.
 const WRITES_MAX: usize = 4_096;

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use nix::errno::Errno;
 use ordeal_base::mask;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::Link;
 use ordeal_lab::disk::call::{CallKind, FileCall, FilePath, Side};
 use ordeal_output::secrets;

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_output::secrets;
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::disk::call::{CallKind, Side};
 use wildmatch::WildMatchPattern;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::net::kernel::turns::{Claim, Disposition, TurnPoint, TurnWatcher};
 
 use super::Hub;

@@ -5,7 +5,7 @@ use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant, SystemTime};
 
 use nix::sys::signal::Signal;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::{Watchers, single};
 use crate::NodeState;

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use anyhow::bail;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_system::System;
 
 use super::RETRY_PAUSE;

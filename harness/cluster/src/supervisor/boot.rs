@@ -6,8 +6,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::quote_tail;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::machine::Root;
 use ordeal_system::file::child::Group;

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 const MARKER: &str = "initialized";
 

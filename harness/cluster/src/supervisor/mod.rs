@@ -34,8 +34,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use nix::sys::signal::Signal;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
+use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::{LabKind, directory};
 use ordeal_output::waits::Waits;

@@ -19,7 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_history::Recorder;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_system::op::{Completion, Op};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::write_name;
+use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::{Link, all_links};

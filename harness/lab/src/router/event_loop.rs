@@ -14,8 +14,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Token};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
+use ordeal_client::wire::NodeId;
 use ordeal_history::display::printable;
 
 use super::envelope::{Envelope, Fields, Origin, Problem};

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use mio::{Poll, Waker};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 pub use self::envelope::{Fields, Origin};

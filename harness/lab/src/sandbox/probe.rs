@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Choice, is_inside, sandbox_command};

@@ -8,8 +8,8 @@ mod kind;
 pub mod signature;
 
 use ordeal_base::mask;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::{quote_tail, split_quote};
+use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use self::fatal_line::Ending;

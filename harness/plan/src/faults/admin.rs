@@ -3,7 +3,7 @@
 //! Such a change waits for a quorum and is retried, so it is no pair of actions, and has a driver of its own.
 
 use anyhow::bail;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::kill_mover::{Moment, Part};
 use crate::injectable::{Injectable, Injected, Site, Topology};

@@ -1,7 +1,7 @@
 //! `damage n2 rot draw 17`: kills a node, corrupts one of its files and restarts it.
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Action;
 use ordeal_lab::corruption::Corruption;
 use rand::RngExt;

@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 
 use nix::sys::signal::Signal;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use rand::RngExt;
 
 use crate::definition::{Definition, Draw, KindEpisode, Planned, Syntax};

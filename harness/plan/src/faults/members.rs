@@ -1,6 +1,6 @@
 //! Membership changes: `add n6` or `remove leader`, undone by the opposite change.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use crate::definition::{Definition, Generator, Syntax};
 use crate::slot::Extent;

@@ -11,9 +11,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::text::write_name;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Action;
 use ordeal_lab::{Impairment, Link, all_links};
 use rand::RngExt;

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Action;
 use ordeal_lab::{Link, Shape};
 use serde::{Deserialize, Serialize};

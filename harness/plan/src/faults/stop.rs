@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::concurrently;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Action, Cluster, NodeState};
 
 use crate::definition::{Definition, Draw, KindEpisode, Planned, Syntax};

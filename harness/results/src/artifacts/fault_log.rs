@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Evidence, NotVerified};
 use ordeal_lab::Link;
 use ordeal_plan::{Entry, Fault, FaultKind, KindSet};

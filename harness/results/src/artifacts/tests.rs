@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Evidence;
 use ordeal_plan::FaultKind;
 

@@ -2,7 +2,7 @@
 //!
 //! The `warnings` of a summary start with the sentences of these.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};

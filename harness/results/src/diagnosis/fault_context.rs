@@ -186,7 +186,7 @@ fn name(operation: &Operation) -> String {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use ordeal_base::node_id::NodeId;
+    use ordeal_client::wire::NodeId;
     use ordeal_cluster::Evidence;
     use ordeal_history::{Call, ClientId, OpId, Outcome};
 

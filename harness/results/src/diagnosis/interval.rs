@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_history::display::moment;
 
 const SIGHTING: &str = "last sighting";

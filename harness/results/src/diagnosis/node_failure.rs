@@ -4,7 +4,7 @@
 //! The node's last sign of health takes the place of a value's last sighting. Before a crash or an assertion, that is any
 //! answer to a client. A stuck node may still answer reads, so for it only an acknowledged write counts.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_history::Operation;
 use ordeal_output::problem::ProblemKind;
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_history::{Anomaly, AnomalyKind, History, OpId, Operation, Report, Verdict};
 
 use super::metrics::end_ns;

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use ordeal_base::mask;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_history::display::{moment, times};
 use ordeal_system::uncaught;
 use ordeal_system::uncaught::{HEADER_WORDS, REPORT_LINES_MAX, Uncaught};

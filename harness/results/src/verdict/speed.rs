@@ -99,7 +99,7 @@ fn unrest(factor: u32, leader_changes: usize, (unknown, ended): (usize, usize)) 
 
 #[cfg(test)]
 mod tests {
-    use ordeal_base::node_id::NodeId;
+    use ordeal_client::wire::NodeId;
     use ordeal_plan::Options;
 
     use super::*;

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_base::units::nanos;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Cluster, ClusterConfig};
 use ordeal_crash::restart::Recovered;
 use ordeal_crash::restart::site::{ClusterState, Original, Remains, Site};

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Cluster, roles_of};
 use ordeal_lab::disk::image::Image;
 use ordeal_lab::disk::{DiskView, Disks};

@@ -11,9 +11,9 @@ use std::collections::HashMap;
 use std::mem::take;
 use std::sync::{Arc, Mutex};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::observe::{Kind, Pattern};
 use ordeal_crash::restart::site::ClusterState;
 use ordeal_crash::restart::survivors::Survivors;

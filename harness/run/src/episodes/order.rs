@@ -390,7 +390,7 @@ fn append(plan: &mut Vec<Entry>, names: &[&str], rng: &mut Pcg64Mcg) {
 
 #[cfg(test)]
 mod tests {
-    use ordeal_base::node_id::NodeId;
+    use ordeal_client::wire::NodeId;
     use ordeal_plan::{Entry, Schedule};
 
     use super::*;

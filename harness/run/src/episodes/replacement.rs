@@ -6,7 +6,7 @@
 //!
 //! The failure stays among the run's problems. Its files are gone, though, so the night must have seen it before.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_output::checks::Check;
 use ordeal_plan::FaultKind;
 use ordeal_system::Contact;

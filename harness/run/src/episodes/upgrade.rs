@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::{Fault, FaultKind, Victims};
 use rand::seq::IndexedRandom;
 

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::Context;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::units::nanos;
+use ordeal_client::wire::NodeId;
 use ordeal_results::artifacts::RunDir;
 use ordeal_results::artifacts::jobs::JobEffect;
 use ordeal_system::file::excerpt;

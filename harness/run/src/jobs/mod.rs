@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::{millis, nanos};
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_history::Budget;
 use ordeal_history::display::counted;

@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_output::secrets;
 use ordeal_results::artifacts::{RunDir, tail};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_system::{GroupView, NodeView};
 
 /// How many of a group's newest states are kept: enough for 7 nodes polled 20 times a second for ten minutes.

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::units::millis;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Action, Evidence, NodeState, NotVerified};
 use ordeal_plan::{AdminChange, Entry, Fault, FaultKind, Item, Plan, Victims};
 use ordeal_results::artifacts::EventLog;

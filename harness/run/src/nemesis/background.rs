@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::threads::{Lock, alongside};
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Cluster, NodeState};
 use rand::RngExt;
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Action, Evidence};
 use ordeal_lab::limits::ResourceLimit;
 use ordeal_lab::{Impairments, Link};

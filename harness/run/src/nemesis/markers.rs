@@ -8,8 +8,8 @@
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_workload::Observers;
 
 use crate::session::Session;

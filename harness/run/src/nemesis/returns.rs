@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Cluster, NodeState};
 use ordeal_workload::Observers;
 

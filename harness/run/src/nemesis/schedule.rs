@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::units::millis;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Action, NodeState};
 use ordeal_lab::{Impairment, all_links};
 use ordeal_plan::{Entry, Fault, Item, KindSet, Role, Settings, Trigger, Victims};

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, derive, generator};
 use ordeal_base::text::printable;
 use ordeal_base::threads::{Lock, SetOnDrop};
 use ordeal_base::units::nanos;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_lab::stalls::{Budget, Findings, Staller, Tables};
 use ordeal_plan::FaultKind;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Action, Cluster, Evidence, NodeState, NotVerified};
 use ordeal_lab::{Impairments, Link};
 use ordeal_output::exit::Cause;

@@ -179,7 +179,7 @@ pub(crate) fn check_triggers(
 
 #[cfg(test)]
 mod tests {
-    use ordeal_base::node_id::NodeId;
+    use ordeal_client::wire::NodeId;
 
     use super::*;
 

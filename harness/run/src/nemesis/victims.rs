@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::NodeState;
 use ordeal_plan::injectable::Aim;
 use ordeal_plan::{Fault, FaultKind, KindSet, Role, Victims};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 /// The most basic first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
+use ordeal_client::wire::NodeId;
 use ordeal_output::checks;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_results::artifacts::{Warning, WarningKind};

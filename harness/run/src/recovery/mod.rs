@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_output::checks;
 use ordeal_output::exit::Cause;

@@ -4,9 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, derive};
-use ordeal_client::wire::ReadLevel;
+use ordeal_client::wire::{NodeId, ReadLevel};
 use ordeal_cluster::{Cluster, NodeState};
 use ordeal_history::{Answer, Call, Outcome};
 use ordeal_plan::Settings;

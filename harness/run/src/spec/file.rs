@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, derive, generator};
+use ordeal_client::wire::NodeId;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_lab::NetChoice;
 use ordeal_lab::clocks::Speed;

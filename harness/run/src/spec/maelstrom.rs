@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::router::RouterConfig;
 use ordeal_lab::{Choice, NetChoice, router};
 use ordeal_output::secrets;

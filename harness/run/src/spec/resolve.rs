@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::units::millis;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::roles_of;
 use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use anyhow::bail;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
+use ordeal_client::wire::NodeId;
 use ordeal_history::{Call, Outcome};
 use ordeal_output::secrets;
 

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, ensure};
 use ordeal_base::files;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_output::secrets;
 use ordeal_output::secrets::Foreign;
 use serde::{Deserialize, Serialize};

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_history::Outcome;
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_lab::sandbox::offline::CANNOT_START;

@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::attachment::Attachment;
 use super::definition::Definition;

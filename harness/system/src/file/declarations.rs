@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
+use ordeal_client::wire::NodeId;
 use ordeal_output::secrets::mask;
 use serde::Serialize;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use anyhow::anyhow;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::image::Image;
 use ordeal_output::exit::Explanation;
 use ordeal_output::secrets::mask_error;

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::follows_exec;
 use ordeal_lab::machine::{Container, Entry, Machine, Mount, OUTPUT_DIR_VARIABLE, Stdin};
 use ordeal_lab::sandbox::command::Launch;

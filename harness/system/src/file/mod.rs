@@ -64,8 +64,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::text::printable;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::image::Image;
 use ordeal_lab::machine::publish_names;

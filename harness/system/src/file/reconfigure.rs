@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::machine::resolve_within;
 use ordeal_lab::net::kernel::address_of;
 use ordeal_output::secrets::mask;

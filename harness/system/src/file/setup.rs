@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use anyhow::{Context, anyhow, ensure};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::machine::Entry;
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_output::secrets::Foreign;

@@ -9,7 +9,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use memchr::memmem;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::ExternalSystem;
 use super::dry_run::sample_place;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, anyhow, ensure};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use regex_lite::Regex;
 use upon::{Engine, Value};
 

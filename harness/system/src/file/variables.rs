@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use upon::Value;
 
 use super::captures::Captures;

@@ -14,7 +14,7 @@ pub mod watch;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_history::{Answer, Call, Claim};
 pub use serde_json::{Value, json};
 

@@ -13,9 +13,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::threads::{Lock, all_joined};
+use ordeal_client::wire::NodeId;
 use ordeal_system::file::commands::{Kind, TestCommand};
 use ordeal_system::op::Completion;
 use rand::RngExt;

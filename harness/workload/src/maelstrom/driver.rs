@@ -12,8 +12,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
+use ordeal_client::wire::NodeId;
 use ordeal_lab::router::{Origin, Reply, Request, Router};
 use ordeal_output::secrets;
 use ordeal_plan::FaultKind;

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::listeners::{End, Listeners};

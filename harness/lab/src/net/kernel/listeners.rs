@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::sockets;
 use crate::Lab;

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::probe_sockets::ProbeSockets;
 use crate::net::impairment::Impairment;

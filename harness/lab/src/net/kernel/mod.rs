@@ -31,9 +31,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::threads::{Lock, concurrently};
+use ordeal_client::wire::NodeId;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 

@@ -6,8 +6,8 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Mutex, MutexGuard};
 
 use anyhow::{Context, bail};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 
 use crate::Link;
 use crate::net::nonblocking::try_io;

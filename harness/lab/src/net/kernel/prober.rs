@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::probe_sockets::ProbeSockets;
 use crate::{Link, SILENCE};

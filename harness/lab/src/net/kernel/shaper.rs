@@ -23,9 +23,9 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, sendto, socket,
 };
 use nix::sys::time::TimeSpec;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, derive};
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 
 use super::METER_PORT;
 use super::listeners::Listeners;

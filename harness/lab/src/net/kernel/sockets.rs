@@ -4,7 +4,7 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use anyhow::Context;
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::namespace::Namespace;
 use crate::Lab;

@@ -30,10 +30,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, getsockname, socket};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, derive};
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_client::audience::Audience;
+use ordeal_client::wire::NodeId;
 
 use self::frames::FrameFaults;
 pub use self::profile::{CutMode, FaultProfile};

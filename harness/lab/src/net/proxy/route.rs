@@ -1,6 +1,6 @@
 //! The connections that one listener of the proxy serves.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::traffic::Direction;
 use crate::Link;

@@ -10,9 +10,9 @@ use anyhow::Context;
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token, Waker};
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
 use ordeal_client::audience::Audience;
+use ordeal_client::wire::NodeId;
 
 use super::frames::FrameFaults;
 use super::pair::{Far, Pair, Progress};

@@ -25,7 +25,7 @@ impl Case {
     /// These nodes have not recovered.
     fn stuck(nodes: &[u32]) -> Case {
         let problem = |node: &u32| Problem {
-            node: Some(ordeal_base::node_id::NodeId(*node)),
+            node: Some(ordeal_client::wire::NodeId(*node)),
             ..Problem::new(ProblemKind::NotRecovered, "stuck")
         };
         let dir = tempfile::tempdir().unwrap();

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::LoadLevel::{Full, Reads, Silence, Writes};
 use ordeal_plan::{Conditions, LoadLevel, Variation};
 use ordeal_workload::Demand;

@@ -4,7 +4,7 @@
 //! first is down. A user's episode means what it says. A call that can never work ends the run with an error. One that
 //! has no effect this time leaves the episode unreached, and a run in which it was never reached is weak.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_output::exit::Cause;
 use ordeal_plan::{Fault, Victims};
 use ordeal_system::faults::Driver;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Evidence, NodeState};
 use ordeal_lab::disk::{Loss, Torn};
 use ordeal_lab::{Impairment, LabKind, Link, all_links};

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::alongside;
+use ordeal_client::wire::NodeId;
 use ordeal_history::Outcome;
 use ordeal_system::Gauge;
 use ordeal_system::op::probe::{PROBE_KEY, probe_write};

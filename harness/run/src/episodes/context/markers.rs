@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 
 use super::Context;
 use crate::nemesis::markers::{Convergence, Round};

@@ -22,9 +22,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::rng::{Stream, generator};
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::observe::Trap;
 use ordeal_cluster::{Cluster, NodeState};
 use ordeal_lab::Link;

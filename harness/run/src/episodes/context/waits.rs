@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::NodeState;
 use ordeal_system::{Gauge, GroupView};
 use ordeal_workload::Effect;

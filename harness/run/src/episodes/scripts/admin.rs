@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Action, NotVerified};
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_plan::{Entry, FaultKind, Plan};

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::{Fault, FaultKind, Victims};
 
 use super::super::context::{Context, HOP, Sides, Step};

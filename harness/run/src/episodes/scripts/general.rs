@@ -1,6 +1,6 @@
 //! Episodes that assume nothing about the protocol.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::definition::Draw;
 use ordeal_plan::{Definition, Fault, FaultKind, Victims};
 use rand::RngExt;

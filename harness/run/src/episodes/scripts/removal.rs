@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_output::exit::Cause;
 use ordeal_plan::FaultKind;
 use ordeal_system::Contact;

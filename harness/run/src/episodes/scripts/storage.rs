@@ -3,7 +3,7 @@
 //! Replication hides one node's lost data. So these episodes write on a bare quorum, damage one of its
 //! members, and then form the next quorum from that member and the nodes that never had the data.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::Action;
 use ordeal_lab::disk::DiskFault;
 use ordeal_output::exit::Cause;

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::{Fault, FaultKind, Source, Victims};
 use rand::RngExt;
 use rand::seq::IndexedRandom;

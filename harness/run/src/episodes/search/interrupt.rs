@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::{Entry, FaultKind, LoadLevel, Settings};
 use rand::RngExt;
 use rand::seq::IndexedRandom;

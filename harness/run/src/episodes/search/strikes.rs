@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::observe::memory::Class;
 use ordeal_cluster::observe::{Hit, Hub, Kind, Seen, Trap};
 use ordeal_lab::disk::call::{CallKind, Side};

@@ -299,7 +299,7 @@ pub(super) fn least_tried(
 
 #[cfg(test)]
 mod tests {
-    use ordeal_base::node_id::NodeId;
+    use ordeal_client::wire::NodeId;
     use ordeal_cluster::observe::Seen;
     use rand::SeedableRng;
 

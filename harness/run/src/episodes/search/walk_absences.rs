@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::all_links;
 use ordeal_plan::{Absence, Fault, Verb, Victims};
 use ordeal_system::NodeRole;

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::disk::DiskFault;
 use ordeal_plan::faults::packets::Packets;
 use ordeal_plan::{

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::{Absence, Verb, WalkStep};
 use rand::RngExt;
 use rand::seq::IndexedRandom;

@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 
 use super::super::context::{Context, Step};
 

@@ -2,7 +2,7 @@
 //!
 //! Like any walk, they are stored as steps, which `shrink` can drop.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::ClockFault;
 use ordeal_plan::{Absence, Fault, FaultKind, Verb, Victims, WalkStep};
 

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ordeal_base::node_id::NodeId;
 use ordeal_base::threads::Lock;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::{Absence, Fault, FaultKind, LoadLevel, Verb, Victims, WalkStep};
 use rand::RngExt;
 

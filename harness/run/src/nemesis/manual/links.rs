@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_lab::{Impairment, Link, all_links};
 use ordeal_plan::{Fault, Victims, Ways};
 

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_cluster::{Action, Cluster, Evidence, NodeState};
 use ordeal_lab::{Impairment, Link, all_links};
 use ordeal_plan::faults::{packets, partition};

@@ -1,6 +1,6 @@
 //! The record of a fault that was given by hand, and the schedule that repeats such faults.
 
-use ordeal_base::node_id::NodeId;
+use ordeal_client::wire::NodeId;
 use ordeal_plan::{Entry, Fault, FaultKind, Item, Victims};
 
 /// In the schedule, the time before the first fault, and the longest time without a fault.
