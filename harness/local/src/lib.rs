@@ -18,7 +18,6 @@ mod pids;
 mod ports;
 mod quarantine;
 mod resize;
-mod restore;
 mod schedule;
 mod send;
 mod split;
@@ -36,6 +35,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use ordeal_builtin::restore;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
 use ordeal_lab::Impairment;
@@ -291,7 +291,7 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
             return print(&access::exports(&cluster.dir, &access::find(&cluster.dir)?)).map(|()| 0);
         }
         ClusterCommand::Logs(args) => return logs::logs(&args).map(|()| 0),
-        ClusterCommand::Restore(args) => return restore::restore(&args),
+        ClusterCommand::Restore(args) => return print(&restore::restore(&args)?).map(|()| 0),
         ClusterCommand::Grow(args) => return resize::grow(args),
         ClusterCommand::Shrink(args) => return resize::shrink(args),
         ClusterCommand::Replace(args) => return resize::replace(&args),

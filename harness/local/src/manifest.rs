@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context, bail, ensure};
 use ordeal_base::files;
 use ordeal_base::rng::fresh_cluster_id;
+use ordeal_builtin::resize::Roster;
 use ordeal_client::wire::{ClusterId, MEMBERS_MAX, NodeId};
 use ordeal_output::progress::say;
 use ordeal_plan::Options;
@@ -12,8 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{UpArgs, WRITABLE};
 
-/// The largest cluster. Its controller's group has room for one more, so that it can replace a node.
-pub(super) const NODES_MAX: u32 = 16;
 /// The nodes that a cluster can gain between two starts.
 const RESERVED_MAX: usize = 6;
 /// A node's id is the last byte of its address.
@@ -144,6 +143,15 @@ impl ClusterManifest {
             node_bin: node_bin.and_then(|path| std::path::absolute(path).ok()),
             node_args: self.node_args.clone(),
             ..Options::default()
+        }
+    }
+
+    pub(super) fn roster(&self) -> Roster {
+        Roster {
+            nodes: self.node_ids(),
+            added: self.added.clone(),
+            removed: self.removed.clone(),
+            replicas: self.replicas,
         }
     }
 

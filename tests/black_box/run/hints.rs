@@ -17,6 +17,8 @@ const PRINTED_BY: &[(&str, &[&str])] = &[
     ("client/src/audience", &["node", "cluster", "serve"]),
     ("client/src/wire", &["node"]),
     ("client/src", &["kv"]),
+    ("harness/builtin/src/resize", &["cluster"]),
+    ("harness/builtin/src/restore", &["cluster"]),
     ("harness/crash/src", &["crash-test"]),
     ("harness/system/src/file/reconfigure", &["cluster"]),
     ("harness/results/src/verdict/rules", &["maelstrom"]),

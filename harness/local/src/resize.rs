@@ -3,8 +3,6 @@
 //! A command surveys the cluster, and has a whole plan before it changes anything. The cluster's process starts and stops
 //! the nodes. The other steps are the same `ordeal kv` commands as an operator of real machines would run.
 
-mod plan;
-
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -13,12 +11,12 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
+use ordeal_builtin::resize::{self, Goal, Load, Plan, PlanError, Step, comma_list};
 use ordeal_client::survey::{Survey, SurveyError};
 use ordeal_client::topology::{GroupState, Refusal};
 use ordeal_client::wire::{GroupId, NodeId};
 use ordeal_output::progress::say;
 
-use self::plan::{Goal, Load, Plan, PlanError, Step};
 use super::control::{self, NodeChange, NodeStatus, Request, Response};
 use super::manifest::ClusterManifest;
 use super::{ClusterDir, access, dir_flag, print, usage};
@@ -147,7 +145,7 @@ impl<'a> Store<'a> {
             survey.check_replace_is_supported().map_err(|refusal| self.explain(&refusal))?;
         }
         let load = load_of(&survey);
-        plan::plan(goal, &manifest, survey.topology, load).map_err(|error| match error {
+        resize::plan(goal, &manifest.roster(), survey.topology, load).map_err(|error| match error {
             PlanError::Members(refusal) => self.explain(&refusal),
             error => invalid(error.to_string()),
         })
@@ -261,9 +259,4 @@ fn load_of(survey: &Survey) -> Load {
 
 fn invalid(message: String) -> anyhow::Error {
     InvalidArguments(message).into()
-}
-
-fn comma_list(items: impl IntoIterator<Item = impl ToString>) -> String {
-    let words: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    words.join(",")
 }

@@ -17,12 +17,24 @@ use ordeal_client::topology::{FAULT_TOLERANT_VOTERS, Group, GroupState, Membersh
 use ordeal_client::wire::{GROUPS_MAX, GroupId, NodeId};
 use ordeal_history::display::counted;
 
-use super::comma_list;
-use crate::manifest::{ClusterManifest, NODES_MAX};
+/// The largest local cluster. Its controller's group has room for one more, so that it can replace a node.
+pub const NODES_MAX: u32 = 16;
+
+/// The nodes of a local cluster, as its directory records them.
+#[derive(Debug, Clone, Default)]
+pub struct Roster {
+    /// Those that it has now, in the order of their ids.
+    pub nodes: Vec<NodeId>,
+    /// Those that have joined since its first start, and all that have left.
+    pub added: Vec<NodeId>,
+    pub removed: Vec<NodeId>,
+    /// The nodes for each data group, unless each has all.
+    pub replicas: Option<u32>,
+}
 
 /// The requested change.
 #[derive(Debug, Clone)]
-pub(super) enum Goal {
+pub enum Goal {
     /// Without `groups`, the nodes form a new one.
     Grow {
         nodes: BTreeSet<NodeId>,
@@ -39,22 +51,22 @@ pub(super) enum Goal {
 
 /// How much data the cluster holds, and how much fits on a node.
 #[derive(Debug, Clone)]
-pub(super) struct Load {
-    pub(super) group_bytes: BTreeMap<GroupId, u64>,
-    pub(super) quota_bytes: u64,
+pub struct Load {
+    pub group_bytes: BTreeMap<GroupId, u64>,
+    pub quota_bytes: u64,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub struct Plan {
     /// Empty if the goal has been reached.
-    pub(super) steps: Vec<Step>,
+    pub steps: Vec<Step>,
     /// The groups that the plan leaves with too few voters to survive a failure, as the user has asked.
-    pub(super) fragile: Vec<GroupId>,
+    pub fragile: Vec<GroupId>,
 }
 
 /// Every step is idempotent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
+pub enum Step {
     Start(Vec<NodeId>),
     /// Makes the node a voter of the groups.
     Add {
@@ -76,7 +88,7 @@ pub(super) enum Step {
 
 /// Why a goal is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum PlanError {
+pub enum PlanError {
     #[error(transparent)]
     Members(#[from] Refusal),
     #[error("{node} is not in this cluster\nhint: its nodes are {}", comma_list(.nodes))]
@@ -122,20 +134,15 @@ pub(super) enum PlanError {
 /// The cluster after the steps so far.
 #[derive(Clone)]
 struct Model<'a> {
-    manifest: &'a ClusterManifest,
+    roster: &'a Roster,
     topology: Topology,
     group_bytes: BTreeMap<GroupId, u64>,
     steps: Vec<Step>,
 }
 
 /// Returns the steps from a cluster's present state to the goal.
-pub(super) fn plan(
-    goal: &Goal,
-    manifest: &ClusterManifest,
-    topology: Topology,
-    load: Load,
-) -> Result<Plan, PlanError> {
-    let before = Model { manifest, topology, group_bytes: load.group_bytes, steps: Vec::new() };
+pub fn plan(goal: &Goal, roster: &Roster, topology: Topology, load: Load) -> Result<Plan, PlanError> {
+    let before = Model { roster, topology, group_bytes: load.group_bytes, steps: Vec::new() };
     let mut after = before.clone();
     match goal {
         Goal::Grow { nodes, groups } if groups.is_empty() => after.grow_by_group(nodes)?,
@@ -161,7 +168,7 @@ pub(super) fn plan(
 
 impl Model<'_> {
     fn grow_by_group(&mut self, nodes: &BTreeSet<NodeId>) -> Result<(), PlanError> {
-        let are_added = nodes.iter().all(|node| self.manifest.added.contains(node));
+        let are_added = nodes.iter().all(|node| self.roster.added.contains(node));
         let formed = self.topology.data_groups(GroupState::Active).find(|(_, group)| group.voters == *nodes);
         let formed = formed.map(|(id, _)| id);
         self.start(nodes, 0)?;
@@ -213,7 +220,7 @@ impl Model<'_> {
 
     fn shrink(&mut self, named: &BTreeSet<NodeId>) -> Result<(), PlanError> {
         let mut nodes = named.clone();
-        nodes.retain(|node| !self.manifest.removed.contains(node));
+        nodes.retain(|node| !self.roster.removed.contains(node));
         nodes.iter().try_for_each(|&node| self.check_known(node))?;
 
         // 1. A group that would have no voter left gives its shards to the others.
@@ -260,11 +267,11 @@ impl Model<'_> {
         if old == new {
             return Err(PlanError::ReplacesItself(old));
         }
-        if self.manifest.node_ids().contains(&new) && !self.manifest.added.contains(&new) {
+        if self.roster.nodes.contains(&new) && !self.roster.added.contains(&new) {
             return Err(PlanError::NotNew(new));
         }
         // The command is being repeated.
-        if self.manifest.removed.contains(&old) && self.topology.has_member(new) {
+        if self.roster.removed.contains(&old) && self.topology.has_member(new) {
             return Ok(());
         }
         self.check_known(old)?;
@@ -276,10 +283,10 @@ impl Model<'_> {
 
     /// Starts the nodes, in a plan that stops `stopped` others.
     fn start(&mut self, nodes: &BTreeSet<NodeId>, stopped: usize) -> Result<(), PlanError> {
-        if let Some(&node) = nodes.iter().find(|node| self.manifest.removed.contains(node)) {
+        if let Some(&node) = nodes.iter().find(|node| self.roster.removed.contains(node)) {
             return Err(PlanError::UsedId(node));
         }
-        let existing = BTreeSet::from_iter(self.manifest.node_ids());
+        let existing = BTreeSet::from_iter(self.roster.nodes.iter().copied());
         let size = existing.union(nodes).count() - stopped;
         if size > existing.len().max(NODES_MAX as usize) {
             return Err(PlanError::TooManyNodes(size));
@@ -297,12 +304,12 @@ impl Model<'_> {
     }
 
     fn check_known(&self, node: NodeId) -> Result<(), PlanError> {
-        let nodes = self.manifest.node_ids();
+        let nodes = self.roster.nodes.clone();
         if nodes.contains(&node) { Ok(()) } else { Err(PlanError::UnknownNode { node, nodes }) }
     }
 
     fn replicas(&self) -> Option<usize> {
-        self.manifest.replicas.map(|replicas| replicas as usize)
+        self.roster.replicas.map(|replicas| replicas as usize)
     }
 
     /// The data on each member.
@@ -344,6 +351,12 @@ fn check_quota(before: &Model<'_>, after: &Model<'_>, quota_bytes: u64) -> Resul
         Some((node, bytes)) => Err(PlanError::OverQuota { node, bytes, quota_bytes }),
         None => Ok(()),
     }
+}
+
+/// Joins ids as the flags of `ordeal kv` take them.
+pub fn comma_list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let words: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    words.join(",")
 }
 
 #[cfg(test)]

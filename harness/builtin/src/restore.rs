@@ -11,9 +11,9 @@ use clap::{Args, value_parser};
 use ordeal_base::rng::fresh_cluster_id;
 use ordeal_client::wire::backup::{Reader, Source};
 use ordeal_client::wire::{ClusterId, NodeId};
-use ordeal_history::display::counted;
+use ordeal_history::display::{counted, shell_word};
 
-use super::manifest::NODES_MAX;
+use crate::resize::NODES_MAX;
 
 /// Arguments of `ordeal cluster restore`.
 #[derive(Debug, Args)]
@@ -23,7 +23,7 @@ Examples:
   ordeal cluster restore today.backup --dir six --nodes 6 --groups 2
 
 The cluster gets a new id, and every key a new version. Sessions and watch positions are not restored.")]
-pub(super) struct RestoreArgs {
+pub struct RestoreArgs {
     /// A file from `ordeal kv backup` or `ordeal node backup`, or `-` for standard input.
     file: PathBuf,
     /// Directory of the new cluster, which must be missing or empty.
@@ -43,8 +43,8 @@ pub(super) struct RestoreArgs {
     shards: Option<u32>,
 }
 
-/// Restores all nodes, or leaves nothing behind.
-pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<u8> {
+/// Restores all nodes, or leaves nothing behind. Returns the line to print.
+pub fn restore(args: &RestoreArgs) -> anyhow::Result<String> {
     let RestoreArgs { file, dir, nodes, .. } = args;
     let (shards, source) =
         match Source::open(file).and_then(|source| Ok((Reader::open(source.path())?, source))) {
@@ -60,16 +60,17 @@ pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<u8> {
     let mut created = Vec::new();
     if let Err(error) = fill(args, source.path(), shards, &mut created) {
         // The error that matters is the first one.
-        created.iter().for_each(|node| drop(fs::remove_dir_all(node)));
+        for node in &created {
+            let _removed = fs::remove_dir_all(node);
+        }
         if !existed {
             let _removed = fs::remove_dir(dir);
         }
         return Err(error);
     }
-    let quoted = shlex::try_quote(&dir.to_string_lossy())?.into_owned();
     let nodes = counted(*nodes as usize, "node");
-    super::print(&format!("restored {nodes}; start the cluster with: ordeal cluster up --dir={quoted}\n"))?;
-    Ok(0)
+    let dir = shell_word(&dir.to_string_lossy());
+    Ok(format!("restored {nodes}; start the cluster with: ordeal cluster up --dir={dir}\n"))
 }
 
 /// Restores each node and then writes the manifest, noting in `created` the directories that it makes.

@@ -4,7 +4,7 @@ use super::*;
 
 /// A cluster in which every group holds 60 bytes.
 struct Case {
-    manifest: ClusterManifest,
+    roster: Roster,
     topology: Topology,
     quota_bytes: u64,
 }
@@ -16,9 +16,11 @@ fn ids(nodes: &[u32]) -> BTreeSet<NodeId> {
 /// Returns a cluster with these voters, from g0 on. It began with three nodes, and has all up to `size`.
 fn cluster(size: u32, voters: &[&[u32]]) -> Case {
     let nodes: BTreeSet<NodeId> = (1..=size).map(NodeId).collect();
-    let manifest = serde_json::json!({
-        "cluster": "", "nodes": size.min(3), "added": Vec::from_iter(4..=size), "groups": 1, "shards": 8,
-    });
+    let roster = Roster {
+        nodes: nodes.iter().copied().collect(),
+        added: (4..=size).map(NodeId).collect(),
+        ..Roster::default()
+    };
     let mut topology = Topology { up: nodes.clone(), ..Topology::default() };
     topology.addresses = nodes.iter().map(|&node| (node, String::new())).collect();
     for (id, voters) in (0..).map(GroupId).zip(voters) {
@@ -26,7 +28,7 @@ fn cluster(size: u32, voters: &[&[u32]]) -> Case {
         let learners = if id == CONTROLLER { &nodes - &voters } else { BTreeSet::new() };
         topology.groups.insert(id, Group { voters, learners, state: GroupState::Active });
     }
-    Case { manifest: serde_json::from_value(manifest).expect("a manifest"), topology, quota_bytes: 1_000 }
+    Case { roster, topology, quota_bytes: 1_000 }
 }
 
 fn three() -> Case {
@@ -57,12 +59,13 @@ impl Case {
     }
 
     fn replicas(mut self, replicas: u32) -> Case {
-        self.manifest.replicas = Some(replicas);
+        self.roster.replicas = Some(replicas);
         self
     }
 
     fn removed(mut self, node: u32) -> Case {
-        self.manifest.removed.push(NodeId(node));
+        self.roster.removed.push(NodeId(node));
+        self.roster.nodes.retain(|other| *other != NodeId(node));
         self.topology.remove(NodeId(node)).expect("a possible removal");
         self
     }
@@ -80,7 +83,7 @@ impl Case {
     fn plan(self, goal: &Goal) -> String {
         let group_bytes = self.topology.data_groups(GroupState::Active).map(|(id, _)| (id, 60)).collect();
         let load = Load { group_bytes, quota_bytes: self.quota_bytes };
-        let plan = match plan(goal, &self.manifest, self.topology, load) {
+        let plan = match plan(goal, &self.roster, self.topology, load) {
             Ok(plan) => plan,
             Err(error) => return error.to_string().lines().next().expect("a message").to_owned(),
         };
