@@ -57,7 +57,8 @@ const EPISODES: &str = "harness/run/src/episodes/";
 /// The folders of the episodes. Each may import those before it, and none the files beside them.
 const EPISODE_FOLDERS: [&str; 3] = ["context", "scripts", "search"];
 
-/// The sans-I/O modules of `node`, and the names that they must not use.
+const NIGHT_POLICY: &str = "harness/night/src/policy/";
+/// The sans-I/O modules of `node`, and the names that they and a night's policy must not use.
 const PURE_MODULES: [&str; 6] = ["raft", "kv", "shard", "controller", "mover", "engine"];
 const IMPURE_WORDS: [&str; 12] = [
     "std::fs",
@@ -115,6 +116,9 @@ fn sans_io_modules_do_no_io() {
     let violations = impure_violations(&sources());
     assert!(violations.is_empty(), "{violations:#?}");
     let violation = [source("node/src/kv/x.rs", "use std::collections::HashMap;\n")];
+    assert_eq!(impure_violations(&violation).len(), 1);
+    let violation =
+        [source(&format!("{NIGHT_POLICY}x.rs"), "use std::time::Duration;\nuse std::time::Instant;\n")];
     assert_eq!(impure_violations(&violation).len(), 1);
 }
 
@@ -226,10 +230,16 @@ fn wire_violations(sources: &[Source]) -> Vec<String> {
 fn impure_violations(sources: &[Source]) -> Vec<String> {
     let mut violations = Vec::new();
     for source in sources {
-        if !PURE_MODULES.iter().any(|module| source.path.starts_with(&format!("node/src/{module}/"))) {
+        let is_policy = source.path.starts_with(NIGHT_POLICY) && !source.path.contains("/tests/");
+        if !is_policy
+            && !PURE_MODULES.iter().any(|module| source.path.starts_with(&format!("node/src/{module}/")))
+        {
             continue;
         }
-        for (number, line) in code_lines(source) {
+        // A length of time is no clock.
+        for (number, line) in
+            code_lines(source).filter(|(_, line)| !is_policy || *line != "use std::time::Duration;")
+        {
             for word in IMPURE_WORDS.iter().filter(|word| line.contains(**word)) {
                 violations.push(format!("{}:{number}: a pure module names {word}", source.path));
             }

@@ -184,3 +184,27 @@ fn positive_time(text: &str) -> Result<Duration, String> {
     let is_valid = (Duration::from_millis(1)..=TIME_MAX).contains(&time);
     is_valid.then_some(time).ok_or_else(|| "expected a time from 1ms to a year".to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_flag_is_written_as_it_was_parsed() {
+        let lines = [
+            "--system=redis --set=a=1 --faults=full,sync-error --skip-first-start --seed=1 --time=5s --states=9 --fail-fast \
+             --recovery-timeout=1500ms --workload=set --operations=7 --clients=2 --consistency-models=durable --node-bin=n \
+             --node-arg=--x",
+            "--setup=a --run=b --check=c",
+            "--nodes=3",
+            "--recheck=image",
+            "",
+        ];
+        for line in lines {
+            let flags = Vec::from_iter(line.split_whitespace().map(str::to_owned));
+            assert_eq!(CrashRequest::parse(&flags).unwrap().flags(), flags);
+        }
+        let guided = CrashRequest { guidance: Some(Guidance::default()), ..CrashRequest::default() };
+        assert_eq!(CrashRequest::parse(&guided.flags()).unwrap(), guided);
+    }
+}
