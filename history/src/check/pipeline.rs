@@ -182,7 +182,9 @@ impl Pipeline {
     /// # Errors
     /// See [`CheckError`].
     pub fn run_recorded(&self, progress: &(dyn Fn(Progress) + Sync)) -> Result<Checked, CheckError> {
-        let (Imported { loaded, faults, .. }, caveats) = self.input.load()?;
+        let (Imported { loaded, faults, .. }, mut caveats) = self.input.load()?;
+        // Its last record is torn only if its run broke off, which the caller knows and reports with the cause.
+        caveats.omitted.clear();
         let mut checked = if self.model.is_transactional() {
             transactions::check_recorded(&loaded.history, &caveats, self)?.into()
         } else {
