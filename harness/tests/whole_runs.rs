@@ -309,7 +309,7 @@ fn requirement() {
     let output = runner::output_of(&["ordeal", "replay", run.path().to_str().unwrap(), "--net=proxy"]);
     assert_eq!(output.status.code(), Some(Cause::BadInput.code().into()));
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("did not record --require-ops") && error.contains("hint: "), "{error}");
+    assert!(error.contains("--require-ops in an older version") && error.contains("hint: "), "{error}");
 }
 
 /// Returns a configuration with one kill and enough time to recover.

@@ -85,7 +85,7 @@ fn assert_tables_list(page: &str, heading: &str, expected: &Names) {
 
 /// Returns the weak kinds in a directory's files. Each is an argument, a constant, or the start of a tuple.
 fn weak_kinds(dir: &str) -> Names {
-    let pattern = r#"(?:weakness\(\s*|note_undecided\(\s*|const (?:KIND|[A-Z]+_FAULTS): &str = )"([a-z-]+)""#;
+    let pattern = r#"(?:weakness\(\s*|Weakness::new\(\s*|note_undecided\(\s*|const (?:KIND|[A-Z]+_FAULTS): &str = )"([a-z-]+)""#;
     let mut kinds = Names::new();
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)).unwrap() {
         let path = entry.unwrap().path();

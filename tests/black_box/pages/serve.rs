@@ -296,9 +296,9 @@ fn two_runs_are_compared() {
     example.write("before/latest/schedule", &format!("set failover 158ms\n{schedule}"));
     let as_set = json(&example.run("compare before/latest after/latest --json").exits(0).stdout);
     assert_eq!(as_set["settings"]["failover"], json!(["158ms", null]));
-    let mut coverage = json(&example.read("before/latest/coverage.json"));
-    coverage["failover_ms"] = json!(158);
-    example.write("before/latest/coverage.json", &coverage.to_string());
+    let mut result = json(&example.read("before/latest/verdict.json"));
+    result["coverage"]["failover_ms"] = json!(158);
+    example.write("before/latest/verdict.json", &result.to_string());
 
     // The kill made the node refuse connections, and each of those errors belongs to it.
     let failures = example.run("show before/latest --json --where outcome:fail,unknown").exits(0).stdout;
