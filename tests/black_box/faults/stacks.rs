@@ -289,7 +289,7 @@ fn a_night_has_long_outages_and_shows_the_table() {
     let profiles = example.json("nightly --system . --dry-run", 0)["profile"].clone();
     let args =
         |name: &str| profiles.as_array().unwrap().iter().find(|it| it["name"] == name).map(|it| &it["args"]);
-    assert_eq!(args("fast-outages"), Some(&json!(["--nemesis=long-outage", "--speed=10"])), "{profiles}");
+    assert_eq!(args("fast-outages"), Some(&json!(["--speed=10", "--nemesis=long-outage"])), "{profiles}");
 
     example.write("faults", "set time 1s\n0 pause n2 for 0.5\n");
     example.write("night.toml", "[[profile]]\nname = 'one'\nargs = ['--schedule=faults']\n");

@@ -189,7 +189,12 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     }
 
     // The same exit code with another kind of anomaly is not a reproduction.
-    example.edit("ordeal-runs/latest/diagnosis.json", "\"lost write\"", "\"phantom\"");
+    let result = example.read("ordeal-runs/latest/verdict.json");
+    assert!(result.contains("violation: lost write, lost for good"), "{result}");
+    example.write(
+        "ordeal-runs/latest/verdict.json",
+        &result.replace("violation: lost write, lost for good", "violation: phantom"),
+    );
     let replayed = example.json("replay --times 1", 10);
     assert_eq!((&replayed["same"], &replayed["replays"]), (&0.into(), &1.into()), "{replayed}");
 

@@ -79,7 +79,7 @@ impl DryRun<'_> {
             [("[[process]]", &file.process, &starting), ("[[init]]", &file.init, &scope)]
         {
             programs.iter().for_each(|it| {
-                note(table, self.system.programs().process(place, scope, it, Entry::Main).err())
+                note(table, self.system.programs().process(place, scope, it, Entry::Main).err());
             });
         }
         let is_of_first_role =
