@@ -141,8 +141,10 @@ impl Agenda {
     fn next_stored(&mut self, journal: &Journal) -> Option<Task> {
         let Record { settings, profiles, replays, .. } = journal.tonight();
         let spent_ms = profiles.get(STORED).map_or(0, |stats| stats.counts.time_ms);
-        while spent_ms < settings.budget_ms * settings.jobs / STORED_DIVISOR {
-            let task = self.stored.pop_front()?;
+        if spent_ms >= settings.budget_ms * settings.jobs / STORED_DIVISOR {
+            return None;
+        }
+        while let Some(task) = self.stored.pop_front() {
             if let Purpose::Stored { signature, .. } = &task.purpose
                 && replays.get(signature).is_none_or(|rate| rate.failed == 0)
             {

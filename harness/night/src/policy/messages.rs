@@ -39,6 +39,7 @@ pub(crate) enum Event {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a job has one, which its event boxes")]
 pub(crate) enum JobResult {
     /// A run or a crash test, and those of its replays at speed 1 that found a bug.
     Test { outcome: Outcome, replays: Vec<Outcome> },

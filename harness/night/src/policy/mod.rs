@@ -1,4 +1,4 @@
-//! A night as a state machine: [`Event`]s and the time go in, and [`Command`]s come out. It has no clock, processes or files.
+//! A night as a state machine: events and the time go in, and commands come out. It has no clock, processes or files.
 //!
 //! The `agenda` chooses the next task, `jobs` limits how many run and for how long, and `results` records each one's end.
 //! These invariants hold whatever the runs return:

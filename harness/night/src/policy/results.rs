@@ -126,7 +126,7 @@ impl<'a> JobEnd<'a> {
         match &task.purpose {
             Purpose::Explore { profile, retry_of: None, .. } if profile != CANARY_FAULTS => {}
             Purpose::Explore { .. } | Purpose::Replay { .. } => {
-                self.agenda.follow_ups.push_front(task.clone())
+                self.agenda.follow_ups.push_front(task.clone());
             }
             // The record has what these need.
             Purpose::Canary | Purpose::Stored { .. } | Purpose::Shrink { .. } => {}

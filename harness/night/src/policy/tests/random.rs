@@ -255,7 +255,7 @@ impl World for Wild<'_> {
                 takes_ms = Some(3_000);
             }
             Some(2 | 3) => {
-                outcome = outcome_of(work, vec![MISHAPS.choose(self.rng).unwrap().clone()], time_ms)
+                outcome = outcome_of(work, vec![MISHAPS.choose(self.rng).unwrap().clone()], time_ms);
             }
             Some(4) => {
                 if let Some(run) = &mut outcome.run {
