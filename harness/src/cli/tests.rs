@@ -431,7 +431,7 @@ fn a_replay_that_missed_faults_is_inconclusive() {
     assert_eq!(original.sought.assess(&other), ReplayOutcome::Passed);
     other.summary.faults[0].missed = 1;
     assert_eq!(original.sought.assess(&other), ReplayOutcome::Inconclusive(Gap::Faults));
-    let mut again = failed.clone();
+    let mut again = failed;
     again.summary.faults[0].missed = 1;
     assert_eq!(original.sought.assess(&again), ReplayOutcome::Recurred);
 

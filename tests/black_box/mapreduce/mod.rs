@@ -25,7 +25,7 @@ impl Sandbox {
         let sandbox = Sandbox { dir: Example::empty() };
         fs::create_dir(sandbox.dir.path("in")).unwrap();
         for (number, input) in inputs.iter().enumerate() {
-            fs::write(sandbox.dir.path(&format!("in/{number}")), input).unwrap();
+            fs::write(sandbox.dir.path(format!("in/{number}")), input).unwrap();
         }
         sandbox
     }
@@ -63,7 +63,7 @@ impl Sandbox {
     fn take_output(&self) -> Vec<Vec<u8>> {
         let names = self.listing();
         assert_eq!(names[0], "_SUCCESS");
-        let part = |index| fs::read(self.dir.path(&format!("out/part-{index:05}"))).unwrap();
+        let part = |index| fs::read(self.dir.path(format!("out/part-{index:05}"))).unwrap();
         let parts = (0..names.len() - 1).map(part).collect();
         fs::remove_dir_all(self.dir.path("out")).unwrap();
         parts
