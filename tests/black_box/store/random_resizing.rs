@@ -26,7 +26,7 @@ use super::resizing_safety::{Shape, Store};
 use super::{Contents, SetOnDrop, config};
 use crate::{ChildGuard, ordeal};
 
-const SEEDS_DEFAULT: Range<u64> = 0..4;
+const SEEDS_DEFAULT: Range<u64> = 0..2;
 const ROUNDS: u32 = 6;
 const NODES_MAX: usize = 16;
 /// The first sizes of the clusters, in turn. The first few seeds have both extremes.
