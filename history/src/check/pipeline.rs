@@ -118,16 +118,15 @@ impl Pipeline {
     /// # Errors
     /// If the file is unreadable or its format unknown.
     pub fn new(mut input: Input, model: Option<ModelKind>) -> Result<Pipeline, FormatError> {
+        let model = model.unwrap_or(ModelKind::KeyValue);
+        input.read_for(&model)?;
         let rules = input.rules()?;
-        let model = match model.unwrap_or(ModelKind::KeyValue) {
+        let model = match model {
             model if !model.is_key_value() => model,
             _ if input.is_etcd()? => ModelKind::Etcd,
             _ if rules.is_versioned => ModelKind::VersionedRegister,
             model => model,
         };
-        if model.is_key_value() && input.initial.is_none() && input.starts_at_zero()? {
-            input.initial = Some("0".to_owned());
-        }
         // The arguments of these models are often pairs, which name no key.
         if matches!(model, ModelKind::Echo | ModelKind::Kafka | ModelKind::Watch)
             || (matches!(model, ModelKind::BankTotal { .. }) && !rules.layout.keyed)

@@ -17,7 +17,7 @@ use super::jepsen::line::Kind;
 use super::jepsen::{self, text};
 use super::jsonl::ReadError;
 use super::table::csv::Header;
-use super::table::{Schema, Table};
+use super::table::{Audience, Schema, Table};
 use super::time::Unit;
 use super::{Form, Format};
 
@@ -52,6 +52,7 @@ pub(super) fn detect(
     inner: impl Read + 'static,
     given: Option<Format>,
     columns: &Columns,
+    audience: Audience,
 ) -> Result<Detected, FormatError> {
     let (sample, rest, is_compressed) = decode(Box::new(inner)).map_err(|error| io_error(path, error))?;
     if sample.is_empty() {
@@ -70,17 +71,16 @@ pub(super) fn detect(
     let mut dialect = Dialect::default();
     let mut schema = None;
     match format {
-        Format::Csv | Format::Records => {
-            schema = Some(Schema::of(&sample[..end], columns, format == Format::Csv).map_err(in_file)?);
-        }
+        Format::Csv => schema = Some(Schema::of_csv(&sample[..end], columns, audience).map_err(in_file)?),
+        Format::Records => schema = Some(Schema::of_json(&sample, columns, audience)),
         Format::Elle => dialect = Dialect::of(&sample[..], Syntax::Json, columns).map_err(in_file)?,
         Format::Jepsen | Format::JepsenVersions | Format::PorcupineKv => {
             dialect = Dialect::of(&sample[..], Syntax::Edn, columns).map_err(in_file)?;
         }
         _ => dialect.is_timeless = true,
     }
-    let layout = match &schema {
-        Some(schema) => Layout::of(&mut Table::read_sample(&sample[..end], schema.clone()).map_err(in_file)?),
+    let layout = match &mut schema {
+        Some(schema) => Layout::of(&mut Table::read_sample(&sample[..end], schema)),
         None if format.is_jepsen() => {
             Layout::of(&mut *jepsen::lines(&sample[..end], format, dialect.clone()))
         }
@@ -181,6 +181,8 @@ fn json_format(sample: &[u8], columns: &Columns) -> Option<Format> {
         return Some(Format::Etcd);
     } else if names.is_empty() {
         return None;
+    } else if Schema::is_document(sample, columns) {
+        return Some(Format::Records);
     }
     let are_events = match Forms::new(sample, Syntax::Json).next_form() {
         Ok(Some((first, _))) => is_event(&first, columns),

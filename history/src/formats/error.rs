@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::display::{printable, shortened};
+use crate::formats::Doubts;
 use crate::formats::jsonl::ReadError;
 use crate::history::HistoryError;
 
@@ -94,6 +95,14 @@ pub enum FormatError {
         /// The cause.
         source: HistoryError,
     },
+    /// A table could be read in several ways. A further `--columns` with [`Doubts::assumptions`] settles that.
+    #[error("{path}: {doubts}")]
+    Doubtful {
+        /// The file, or the first of several.
+        path: PathBuf,
+        /// The open questions.
+        doubts: Doubts,
+    },
     /// The output format cannot represent the history.
     #[error("{path}: {detail}\nhint: choose another format with --to")]
     Unwritable {
@@ -117,6 +126,7 @@ impl FormatError {
             | FormatError::Damaged { path, .. }
             | FormatError::Impossible { path, .. }
             | FormatError::MixedKeys { path, .. }
+            | FormatError::Doubtful { path, .. }
             | FormatError::Unwritable { path, .. }
             | FormatError::Own(
                 ReadError::Io { path, .. }

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::detect::{Detected, detect};
 use super::edn::parser::Syntax;
@@ -16,6 +16,7 @@ use super::order::survey::Findings;
 use super::reader::{Imported, Reader, in_file};
 use super::table::Audience;
 use super::{Caveats, Columns, FaultNote, Form, Format, Order, etcd};
+use crate::models::ModelKind;
 
 /// The most operations held for models other than keys and isolation. They take about 2 GB.
 const OPERATIONS_MAX: usize = 10_000_000;
@@ -39,6 +40,10 @@ pub struct Input {
     pub other_files: Vec<PathBuf>,
     /// Whether the check relies on the order of each client's operations.
     pub(crate) needs_client_order: bool,
+    /// The kind of model that will read it.
+    pub(super) audience: Audience,
+    /// How its tables were read, once they have been. Clones share it.
+    pub(super) statement: Arc<OnceLock<Vec<String>>>,
     /// Clones share it, so that the order is inferred only once.
     pub(super) findings: Arc<Findings>,
     /// Whether the caller starts again if the order of the lines proves doubtful.
@@ -75,6 +80,8 @@ impl Input {
             order: None,
             other_files: Vec::new(),
             needs_client_order: false,
+            audience: Audience::Keys,
+            statement: Arc::default(),
             findings: Arc::default(),
             may_restart: false,
             layout: None,
@@ -209,9 +216,19 @@ impl Input {
         Ok(detected.layout.etcd || detected.format == Format::Etcd)
     }
 
-    /// Whether its registers start at 0, as Go's integers do.
-    pub(crate) fn starts_at_zero(&self) -> Result<bool, FormatError> {
-        Ok(!self.is_untyped && self.open()?.schema.is_some_and(|schema| schema.starts_at_zero))
+    /// Prepares it for a model, which decides what the words of a table mean. A table may also state its initial value.
+    pub(crate) fn read_for(&mut self, model: &ModelKind) -> Result<(), FormatError> {
+        self.audience = Audience::of(model);
+        if self.initial.is_none() && !self.is_untyped && !model.has_rules() {
+            self.initial = self.open()?.schema.and_then(|schema| schema.initial).map(|form| form.to_string());
+        }
+        Ok(())
+    }
+
+    /// Returns the lines that state how the columns and words of a table were read. They are empty until it has been.
+    #[must_use]
+    pub fn mapping(&self) -> &[String] {
+        self.statement.get().map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn rules(&self) -> Result<Rules, FormatError> {
@@ -260,7 +277,9 @@ impl Input {
                 schema: None,
             });
         }
-        detect(&path, File::open(&path).map_err(|error| io_error(&path, error))?, self.format, &self.columns)
+        let file = File::open(&path).map_err(|error| io_error(&path, error))?;
+        let audience = if self.is_untyped { Audience::Own } else { self.audience };
+        detect(&path, file, self.format, &self.columns, audience)
     }
 
     /// Returns remarks on the other files of a directory.
@@ -274,16 +293,12 @@ impl Input {
 
     /// Presents a file of any format as Jepsen's entries.
     pub(super) fn matcher(&self, is_transactional: bool) -> Result<Matcher, FormatError> {
-        let detected = self.open()?;
+        let mut input = self.clone();
+        if is_transactional {
+            input.audience = Audience::Replies;
+        }
+        let detected = input.open()?;
         let rules = Rules { is_transactional, ..self.rules_for(&detected) };
-        let audience = if self.is_untyped {
-            Audience::Own
-        } else if is_transactional {
-            Audience::Transactions
-        } else {
-            Audience::Registers
-        };
-        let lines = self.lines(detected, audience)?;
-        Ok(Matcher::new(lines, rules))
+        Ok(Matcher::new(input.lines(detected)?, rules))
     }
 }

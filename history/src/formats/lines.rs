@@ -1,6 +1,8 @@
 //! Presents an [`Input`] of any format as Jepsen's entries, in real-time order.
 
+use std::collections::BTreeMap;
 use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::detect::{Detected, SAMPLE_BYTES};
@@ -8,24 +10,22 @@ use super::error::{FormatError, ParseError, Place};
 use super::jepsen::{self, Lines, export};
 use super::order::merge::Merge;
 use super::order::survey::{Watched, survey};
-use super::table::{Audience, Table};
+use super::table::{self, Audience, Reading, Schema, Table};
 use super::time::Unit;
 use super::{Format, Input, Order, Reader, Record, etcd, read_ahead};
 
 impl Input {
     /// Returns the lines of all files. `detected` is the result of [`Input::open`].
-    pub(super) fn lines(
-        &self,
-        detected: Detected,
-        audience: Audience,
-    ) -> Result<Box<dyn Lines>, FormatError> {
+    pub(super) fn lines(&self, detected: Detected) -> Result<Box<dyn Lines>, FormatError> {
         if !self.other_files.is_empty() {
-            return self.merged_lines(audience);
+            return self.merged_lines();
         }
-        if let Some(mut schema) = detected.schema {
-            schema.needs_client_order = self.needs_client_order;
-            let table = Table::read(detected.stream, schema, audience);
-            return Ok(Box::new(table.map_err(|error| self.in_file(error))?));
+        if let Some(schema) = detected.schema {
+            let path = self.file();
+            let Reading { mut tables, statement } =
+                Table::read([Ok(self.table_file(&path, detected.stream, schema))])?;
+            self.statement.get_or_init(|| statement);
+            return Ok(Box::new(tables.remove(0)));
         }
         match detected.format {
             Format::Etcd => {
@@ -44,18 +44,17 @@ impl Input {
 
     /// Like [`Input::lines`], for a caller that does not care about their order.
     pub(super) fn unordered_lines(&self, detected: Detected) -> Result<Box<dyn Lines>, FormatError> {
-        let audience = if self.is_untyped { Audience::Own } else { Audience::Registers };
         let mut input = self.clone();
         input.order = Some(Order::Lines);
-        input.lines(detected, audience)
+        input.lines(detected)
     }
 
     /// Returns the lines at the start of the file, in bounded time.
     pub(super) fn first_lines(&self) -> Result<Box<dyn Lines>, FormatError> {
         let Detected { stream, format, dialect, schema, .. } = self.open()?;
         let sample = stream.take(SAMPLE_BYTES);
-        if let Some(schema) = schema {
-            return Ok(Box::new(Table::read_sample(sample, schema).map_err(|error| self.in_file(error))?));
+        if let Some(mut schema) = schema {
+            return Ok(Box::new(Table::read_sample(sample, &mut schema)));
         }
         match format {
             Format::Etcd => Ok(Box::new(etcd::first_lines(sample).into_iter())),
@@ -102,27 +101,68 @@ impl Input {
         Ok(*self.findings.order.get_or_init(|| order))
     }
 
-    fn merged_lines(&self, audience: Audience) -> Result<Box<dyn Lines>, FormatError> {
+    fn merged_lines(&self) -> Result<Box<dyn Lines>, FormatError> {
         let mut parts = Vec::new();
+        let mut schemas = Vec::new();
         let mut unit: Option<Unit> = None;
         for path in std::iter::once(&self.path).chain(&self.other_files) {
             let mut part = Input::new(path, self.format);
             part.columns = self.columns.clone();
             part.order = self.order;
             part.needs_client_order = self.needs_client_order;
-            let implied_unit = *part.open()?.implied_unit();
-            unit = unit.into_iter().chain(implied_unit).min();
-            parts.push(part);
-        }
-        let mut merge = Merge::default();
-        for (number, part) in (1..).zip(&parts) {
+            part.audience = if self.is_untyped { Audience::Own } else { self.audience };
             let mut detected = part.open()?;
             // The times of one client may all be whole seconds.
-            *detected.implied_unit() = unit;
-            let mut lines = part.lines(detected, audience)?;
-            merge.add(&mut *lines, Some(number)).map_err(|error| part.in_file(error))?;
+            unit = unit.into_iter().chain(*detected.implied_unit()).min();
+            schemas.push(detected.schema);
+            parts.push(part);
+        }
+        let mut tables = self.tables(&parts, schemas, unit)?;
+        let mut merge = Merge::default();
+        for (at, part) in parts.iter().enumerate() {
+            let mut lines: Box<dyn Lines> = match tables.remove(&at) {
+                Some(table) => Box::new(table),
+                None => {
+                    let mut detected = part.open()?;
+                    *detected.implied_unit() = unit;
+                    part.lines(detected)?
+                }
+            };
+            merge.add(&mut *lines, Some(at + 1)).map_err(|error| part.in_file(error))?;
         }
         Ok(Box::new(merge.finish().map_err(|error| self.in_file(error))?))
+    }
+
+    /// Reads those of `parts` that have a schema, by their positions. Files with the same columns are read together.
+    fn tables(
+        &self,
+        parts: &[Input],
+        schemas: Vec<Option<Schema>>,
+        unit: Option<Unit>,
+    ) -> Result<BTreeMap<usize, Table>, FormatError> {
+        let mut unread =
+            Vec::from_iter(schemas.into_iter().enumerate().filter_map(|(at, schema)| Some((at, schema?))));
+        let mut tables = BTreeMap::new();
+        let mut statements = Vec::new();
+        while let Some((_, first)) = unread.first().cloned() {
+            let alike = Vec::from_iter(unread.extract_if(.., |(_, schema)| schema.has_same_columns(&first)));
+            // Each is opened only when its turn has come, since there may be more than a process can hold open.
+            let reading = Table::read(alike.iter().map(|(at, schema)| {
+                let mut schema = schema.clone();
+                schema.implied_unit = unit;
+                Ok(self.table_file(&parts[*at].path, parts[*at].open()?.stream, schema))
+            }))?;
+            tables.extend(alike.iter().map(|(at, _)| *at).zip(reading.tables));
+            statements.extend(reading.statement);
+        }
+        self.statement.get_or_init(|| statements);
+        Ok(tables)
+    }
+
+    fn table_file<'a>(&self, path: &'a Path, stream: Box<dyn Read>, mut schema: Schema) -> table::File<'a> {
+        schema.needs_client_order = self.needs_client_order;
+        schema.initial = self.initial.as_ref().map(|_| self.initial_form());
+        table::File { path, stream, schema }
     }
 
     fn in_file(&self, error: ParseError) -> FormatError {

@@ -74,7 +74,7 @@ impl Reader {
     pub fn on<R: Read + 'static>(path: &Path, inner: R, format: Option<Format>) -> Result<Self, FormatError> {
         let mut input = Input::new(path, format);
         input.order = Some(Order::Lines);
-        Reader::new(&input, path, detect(path, inner, format, &input.columns)?)
+        Reader::new(&input, path, detect(path, inner, format, &input.columns, Audience::Keys)?)
     }
 
     /// Returns the format.
@@ -161,10 +161,8 @@ impl Reader {
             Format::Binary => Box::new(binary::Binary::new(detected.stream).map_err(in_file)?),
             Format::Etcd => Box::new(Projection::of(&etcd::read(path, detected.stream)?).map_err(in_file)?),
             _ => {
-                let source = KeyValue::new(
-                    Matcher::new(input.lines(detected, Audience::Registers)?, rules),
-                    format == Format::PorcupineKv,
-                );
+                let source =
+                    KeyValue::new(Matcher::new(input.lines(detected)?, rules), format == Format::PorcupineKv);
                 // In a table, the empty string is an absent value.
                 let is_absent =
                     matches!(format, Format::Csv | Format::Records) && initial_form.name() == Some("");

@@ -16,6 +16,17 @@ pub(crate) struct Versioned {
     counts_writes: bool,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum VersionedOp {
+    Plain(RegisterOp<Option<Value>>),
+    /// Writes only if the version is `expected`, which is 0 for an absent key. The new version is `next`, if that is known.
+    PutIf {
+        value: Option<Value>,
+        expected: i64,
+        next: Option<i64>,
+    },
+}
+
 impl Versioned {
     pub(crate) fn new(initial: Option<Value>, counts_writes: bool) -> Self {
         Versioned {
@@ -25,15 +36,43 @@ impl Versioned {
             counts_writes,
         }
     }
+
+    fn put_if(
+        &self,
+        value: Option<&Value>,
+        expected: i64,
+        next: Option<i64>,
+        is_refused: bool,
+    ) -> Option<Self> {
+        let is_absent = self.register.0.is_none();
+        let is_fresh = is_absent && self.version == 0;
+        // A deleted key may have kept its version, or have version 0 again.
+        let may_match =
+            if self.is_exact || is_fresh { self.version == expected } else { self.version <= expected };
+        if is_refused {
+            let must_match = may_match && (self.is_exact || is_fresh);
+            return (!must_match).then(|| self.clone());
+        } else if !may_match && !(is_absent && expected == 0) {
+            return None;
+        }
+        let version = next.unwrap_or(expected.saturating_add(1));
+        Some(Versioned { register: Register(value.cloned()), version, is_exact: next.is_some(), ..*self })
+    }
 }
 
 impl Model for Versioned {
-    type Op = RegisterOp<Option<Value>>;
+    type Op = VersionedOp;
     type Ret = (RegisterRet<Option<Value>>, Option<i64>);
 
     fn step(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> Option<Self> {
         // Only a write that succeeds is worth a step when the outcome is unknown.
         let (result, version) = ret.unwrap_or(&(RegisterRet::Done, None));
+        let op = match op {
+            VersionedOp::Plain(op) => op,
+            VersionedOp::PutIf { value, expected, next } => {
+                return self.put_if(value.as_ref(), *expected, *next, *result == RegisterRet::Refused);
+            }
+        };
         let mut next = Versioned { register: self.register.step(op, Some(result))?, ..*self };
         if *op != RegisterOp::Read {
             // Some stores give the first write version 0.
@@ -49,6 +88,11 @@ impl Model for Versioned {
     }
 
     fn is_pure(op: &Self::Op, ret: Option<&Self::Ret>) -> bool {
-        *op == RegisterOp::Read && ret.is_none_or(|(_, version)| version.is_none())
+        match op {
+            VersionedOp::Plain(op) => {
+                *op == RegisterOp::Read && ret.is_none_or(|(_, version)| version.is_none())
+            }
+            VersionedOp::PutIf { .. } => ret.is_some_and(|(result, _)| *result == RegisterRet::Refused),
+        }
     }
 }

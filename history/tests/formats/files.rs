@@ -1,9 +1,9 @@
 //! Checks histories that are given as the texts of their files.
 
 use ordeal_history::Verdict;
-use ordeal_history::check::Pipeline;
 use ordeal_history::check::isolation::ConsistencyModel;
-use ordeal_history::formats::Input;
+use ordeal_history::check::{CheckError, Pipeline};
+use ordeal_history::formats::{FormatError, Input};
 use tempfile::TempDir;
 
 /// The files of one history, and the way to read them.
@@ -41,12 +41,23 @@ impl Files {
     }
 
     pub fn check(&self) -> Result<Verdict, String> {
+        self.run().map_err(|error| error.to_string())
+    }
+
+    /// Makes the assumptions that a refusal proposes, and returns them.
+    pub fn settle(&mut self) -> Option<String> {
+        let Err(CheckError::Format(FormatError::Doubtful { doubts, .. })) = self.run() else { return None };
+        self.input.columns.extend(&doubts.assumptions().parse().expect("assumptions"));
+        Some(doubts.assumptions())
+    }
+
+    fn run(&self) -> Result<Verdict, CheckError> {
         let model = self.model.map(|model| model.parse().expect("a model"));
-        let mut pipeline = Pipeline::new(self.input.clone(), model).map_err(|error| error.to_string())?;
+        let mut pipeline = Pipeline::new(self.input.clone(), model)?;
         pipeline
             .consistency_models
             .extend(self.promise.map(|promise| promise.parse::<ConsistencyModel>().expect("a promise")));
-        Ok(pipeline.run(&|_| {}).map_err(|error| error.to_string())?.analysis.verdict)
+        Ok(pipeline.run(&|_| {})?.analysis.verdict)
     }
 
     #[track_caller]

@@ -4,6 +4,8 @@ mod agreement;
 mod binary;
 mod corpus;
 mod damage;
+mod doubts;
+mod drawn_tables;
 mod files;
 mod mutations;
 mod orders;

@@ -2,7 +2,6 @@
 
 use std::convert::identity;
 
-use ordeal_history::Verdict::{Invalid, Unknown, Valid};
 use ordeal_history::formats::Columns;
 
 use super::files::{check_both, file};
@@ -33,14 +32,16 @@ fn the_usual_names_and_spellings_are_recognized() {
 
 #[test]
 fn other_names_can_be_given_and_are_asked_for() {
-    let text = "who,what,arg,got,sent_at,until\n1,7,a,,1,2\n2,8,,@,3,4\n";
+    let text = "who,what,arg,seen,sent_at,until\n1,7,a,,1,2\n2,8,,@,3,4\n";
     let names = "client=who,op=what,return=until";
-    check_both(text, "a", "b", |files| files.columns(&format!("{names},result=got,op.put=7,op.get=8")));
+    check_both(text, "a", "b", |files| files.columns(&format!("{names},result=seen,op.put=7,op.get=8")));
     file(text).is_refused("no column is known as the return time");
-    file(text).columns(names).is_refused("op.get=7");
-    file(text).columns(&format!("{names},op.put=7,op.get=8")).is_refused("result=got");
+    file(text).columns(names).is_refused("op.put=7");
+    file(text).columns(&format!("{names},op.put=7,op.get=8")).is_refused("result.8=seen");
     file(text).columns("key=name").is_refused("the file has only who, what");
-    for wrong in ["call", "call=", "clal=x", "unit=days", "call=a,start=b"] {
+    for wrong in
+        ["call", "call=", "clal=x", "unit=days", "call=a,start=b", "status.good=1", "key.get=k", "last=1"]
+    {
         assert!(wrong.parse::<Columns>().is_err(), "{wrong}");
     }
 }
@@ -130,7 +131,7 @@ fn an_outcome_is_certain_only_if_the_row_says_so() {
 
 #[test]
 fn arguments_and_results_are_those_of_each_model() {
-    let with_cas = "op,value,expected,new,result,start,end\nput,1,,,7,1,2\ncas,,1,2,@,3,4\nget,,,,2.0,5,6\n";
+    let with_cas = "op,value,expected,new,result,start,end\nput,1,,,7,1,2\ncas,,1,2,@,3,4\nget,,,,2,5,6\n";
     check_both(with_cas, "True", "false", identity);
     check_both(&csv("1,put,x,1,,1,2,ok; 1,cas,x,\"[1,2]\",,3,4,ok; 2,get,x,,@,5,6,ok"), "2", "1", identity);
     check_both(&csv("1,put,x,1.10,,1,2,ok; 2,get,x,,@,3,4,ok"), "1.10", "1.1", identity);
@@ -221,8 +222,8 @@ fn a_damaged_table_is_refused_at_its_line() {
         file(&text.replace('\n', "\r\n")).is_refused(reason);
     }
     let read = r#"{"op":"read","value":@,"start":1,"end":2}"#;
-    for (value, verdict) in [("null", Unknown), ("1", Invalid)] {
-        assert_eq!(file(&format!("{}\n{{\"op\":\"re", read.replace('@', value))).check(), Ok(verdict));
-    }
-    assert_eq!(file(&read.replace('@', "null")).check(), Ok(Valid));
+    let torn = format!("{read}\n{{\"op\":\"re");
+    file(&torn.replace('@', "1")).is_refused("line 2: the file ends within this row");
+    check_both(&torn, "null", "1", |files| files.columns("last=torn"));
+    check_both(read, "null", "1", identity);
 }

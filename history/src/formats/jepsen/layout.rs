@@ -12,6 +12,7 @@
 
 use super::Lines;
 use super::line::{EXACT_FIELD, Function, Kind, Line, is_nemesis};
+use super::objects::PUT_IF_VERSION;
 use crate::formats::edn::value::Form;
 
 /// The shapes of values seen so far. Each flag only ever changes from `false` to `true`.
@@ -107,6 +108,7 @@ impl Layout {
             _ => {
                 self.has_non_key_value_ops = true;
                 self.etcd |= line.f.name() == Some("etcd");
+                self.versioned |= line.f.name() == Some(PUT_IF_VERSION);
             }
         }
         let is_known =

@@ -96,7 +96,7 @@ impl Function {
     }
 
     /// Whether the operation is meaningless without an argument.
-    pub(super) fn has_argument(self) -> bool {
+    pub(crate) fn has_argument(self) -> bool {
         use Function::{Add, Append, Cas, Enqueue, Remove, Transfer, Txn, Write};
         matches!(self, Write | Cas | Append | Txn | Add | Remove | Enqueue | Transfer)
     }

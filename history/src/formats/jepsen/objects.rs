@@ -6,12 +6,15 @@ use super::txn::plain;
 use crate::formats::Form;
 use crate::linear::Model;
 use crate::models::draining::{Draining, DrainingOp};
-use crate::models::versioned::Versioned;
+use crate::models::versioned::{Versioned, VersionedOp};
 use crate::models::{
     Bank, BankOp, BankRet, Counter, CounterOp, CounterRet, Lock, LockOp, LockRet, QueueOp, QueueRet,
     RegisterOp, RegisterRet, Set, SetOp, SetRet,
 };
 use crate::operation::Value;
+
+/// A put of `{:value "a", :version 3}` that succeeds only on that version. A further `:next` is the version that it makes.
+pub(crate) const PUT_IF_VERSION: &str = "put-if-version";
 
 /// An operation of a model, with its result if it succeeded.
 pub(crate) type Typed<M> = (<M as Model>::Op, Option<<M as Model>::Ret>);
@@ -134,21 +137,41 @@ fn account_number(account: &Form) -> Option<usize> {
 }
 
 pub(crate) fn versioned_register(op: &Op) -> Result<Typed<Versioned>, String> {
+    if op.f.name() == Some(PUT_IF_VERSION) {
+        return put_if_version(op);
+    }
     let (invoked_version, argument) = versioned(&op.argument)?;
     let result = op.ok().map(versioned).transpose()?;
     let argument = result.map(|(_, value)| value).filter(|value| !value.is_nil()).unwrap_or(argument);
     let call = match (op.function, argument.pair()) {
         (Function::Read, _) => {
             return Ok((
-                RegisterOp::Read,
+                VersionedOp::Plain(RegisterOp::Read),
                 result.map(|(version, value)| (RegisterRet::Value(plain(value)), version)),
             ));
         }
         (Function::Write, _) => RegisterOp::Write(plain(argument)),
+        (Function::Delete, _) => RegisterOp::Write(None),
         (Function::Cas, Some((old, new))) => RegisterOp::Cas(plain(old), plain(new)),
         _ => return Err(unknown(op, ":read, :write or :cas [version [old new]]")),
     };
-    Ok((call, result.map(|(version, _)| (RegisterRet::Done, version.or(invoked_version)))))
+    Ok((
+        VersionedOp::Plain(call),
+        result.map(|(version, _)| (RegisterRet::Done, version.or(invoked_version))),
+    ))
+}
+
+fn put_if_version(op: &Op) -> Result<Typed<Versioned>, String> {
+    let value = plain(op.argument.get("value"));
+    let call = match op.argument.get("version") {
+        Form::Nil => VersionedOp::Plain(RegisterOp::Write(value)),
+        version => {
+            VersionedOp::PutIf { value, expected: integer(version)?, next: op.argument.get("next").integer() }
+        }
+    };
+    let ret =
+        |result: &Form| if *result == Form::Bool(false) { RegisterRet::Refused } else { RegisterRet::Done };
+    Ok((call, op.ok().map(|result| (ret(result), None))))
 }
 
 /// Splits `[version value]`.

@@ -10,6 +10,9 @@ use rustc_hash::FxHashSet;
 use crate::formats::jepsen::line::{CLIENT_FIELD, Line, is_nemesis};
 use crate::formats::{Form, Input};
 
+/// A clock that started this many times the length of a file before it was not started for that file.
+const AGE_MIN: u64 = 1000;
+
 /// How several files are related.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
@@ -40,7 +43,8 @@ impl Relation {
                 // Each client may call itself 0 in its own log, or one of them may have two logs.
                 let have_one_client =
                     outlines.iter().chain([&outline]).all(|outline| outline.clients.len() == 1);
-                let is_doubtful = have_one_client && (earlier.overlaps(&outline) || outlines.len() > 1);
+                let is_doubtful = (have_one_client && (earlier.overlaps(&outline) || outlines.len() > 1))
+                    || (earlier.overlaps(&outline) && outline.has_shared_clock());
                 return if is_doubtful { Relation::Doubtful } else { Relation::Separate };
             }
             outlines.push(outline);
@@ -85,6 +89,11 @@ impl Outline {
 
     fn shares_client(&self, other: &Outline) -> bool {
         !self.is_anonymous && !other.is_anonymous && !self.clients.is_disjoint(&other.clients)
+    }
+
+    /// Whether its times count from long before it began, so that another file overlaps it only if both ran at once.
+    fn has_shared_clock(&self) -> bool {
+        self.times_ns.as_ref().is_some_and(|times| times.start() / AGE_MIN > times.end() - times.start())
     }
 
     fn overlaps(&self, other: &Outline) -> bool {

@@ -29,7 +29,7 @@ impl Clients {
     /// Replaces the client of each operation by a process. The operations are in the order of their calls.
     pub(super) fn assign(operations: &mut [Operation], names: &[Form], schema: &Schema) -> Clients {
         // Porcupine does not need `ClientId`, so many programs leave it at 0.
-        let are_named = !(names == [Form::Nil] || (schema.is_porcupine && names == [Form::Int(0)]));
+        let are_named = !(names == [Form::Nil] || (!schema.has_plain_function && names == [Form::Int(0)]));
         let mut is_concurrent: Vec<bool> = names.iter().map(|name| name.is_nil() || !are_named).collect();
         let mut previous: Vec<Option<usize>> = vec![None; names.len()];
         for at in 0..operations.len() {

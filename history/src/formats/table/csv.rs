@@ -1,15 +1,14 @@
-//! Rows as CSV, under a header that names the columns.
+//! Fills a sheet from CSV, under a header that names the columns.
 //!
-//! A cell has no type, so it is read as JSON if it is JSON, and as text otherwise. Lines above the header are skipped, and so
-//! are the headers of further files that were appended.
+//! Lines above the header are skipped, and so are comments and the headers of further files that were appended.
 
-use core::fmt::NumBuffer;
-use std::io::{Chain, Read};
+use std::io::{self, Read};
 
 use ::csv::{ByteRecord, Reader, ReaderBuilder, Terminator};
 
-use super::row::Row;
-use super::{Rows, Schema};
+use super::Schema;
+use super::json;
+use super::sheet::Sheet;
 use crate::formats::Form;
 use crate::formats::columns::{Columns, Role};
 use crate::formats::edn::parser::Syntax;
@@ -26,20 +25,26 @@ const END: &[u8] = b"\n\n";
 /// Where the header of a file is, and how its cells are separated.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Header {
-    delimiter: u8,
+    pub(super) delimiter: u8,
     rows_above: usize,
     /// How many of the function and the two times it names.
     known_columns: usize,
+    pub(super) names_function: bool,
 }
 
-pub(super) struct Csv<R> {
-    reader: Reader<Chain<R, &'static [u8]>>,
-    header: Header,
-    record: ByteRecord,
-    /// The position in the schema of each column. It is empty above the header.
+/// The columns under one header.
+#[derive(Default)]
+struct Layout {
+    /// The position in the sheet of each.
     positions: Vec<usize>,
     /// Whether the header has spaces around its names, which are then no part of any cell either.
     is_padded: bool,
+}
+
+/// A stream that remembers its last byte.
+struct Tail<R> {
+    stream: R,
+    last: Option<u8>,
 }
 
 impl Header {
@@ -58,7 +63,8 @@ impl Header {
                     None => known_columns > 0 || rows_above == 0,
                 };
                 if names.len() >= 3 && is_better {
-                    best = Some(Header { delimiter, rows_above, known_columns });
+                    let names_function = is_known(&Role::Op);
+                    best = Some(Header { delimiter, rows_above, known_columns, names_function });
                 }
             }
         }
@@ -76,125 +82,156 @@ impl Header {
     }
 }
 
-impl<R: Read> Csv<R> {
-    pub(super) fn new(stream: R, header: Header) -> Self {
-        let reader = reader(stream.chain(END), header.delimiter);
-        Csv { reader, header, record: ByteRecord::new(), positions: Vec::new(), is_padded: false }
+/// Adds the rows of a file to a sheet.
+pub(super) fn read(
+    stream: impl Read,
+    header: Header,
+    schema: &Schema,
+    sheet: &mut Sheet,
+) -> Result<(), ParseError> {
+    let mut reader = reader(Tail { stream, last: None }.chain(END), header.delimiter);
+    let mut record = ByteRecord::new();
+    let mut place = Place::START;
+    for _ in 0..=header.rows_above {
+        place = next_record(&mut reader, &mut record)?.unwrap_or(place);
     }
-
-    fn next_record(&mut self) -> Result<bool, ParseError> {
-        self.reader.read_byte_record(&mut self.record).map_err(|error| ParseError::Io(error.into()))
-    }
-
-    /// Returns the last line of the current record.
-    fn place(&self) -> Place {
-        let next_line = usize::try_from(self.reader.position().line()).unwrap_or(usize::MAX);
-        Place::Text { line: next_line.saturating_sub(1).max(1), column: 1 }
-    }
-
-    fn take_header(&mut self, schema: &mut Schema) -> Result<(), String> {
-        self.positions.clear();
-        for (at, cell) in self.record.iter().enumerate() {
-            let cell = String::from_utf8_lossy(cell);
-            let name = name(&cell);
-            self.is_padded |= at > 0 && cell.starts_with(' ') || cell.trim_end_matches('\r').ends_with(' ');
-            let position = schema.position(name.as_bytes(), at)?;
-            if self.positions.contains(&position) && !name.is_empty() {
-                return Err(format!("the header has `{name}` twice"));
+    let mut layout = Layout::of(&record, sheet).map_err(|detail| ParseError::invalid(place, detail))?;
+    // The cells of the last record, if it was a row. Too few are an error unless the file ends there.
+    let mut last_cells: Option<usize> = None;
+    let mut shortage: Option<ParseError> = None;
+    while let Some(place) = next_record(&mut reader, &mut record)? {
+        if let Some(error) = shortage {
+            return Err(error);
+        }
+        last_cells = None;
+        let invalid = |detail| ParseError::invalid(place, detail);
+        if is_header(&record, sheet) {
+            layout = Layout::of(&record, sheet).map_err(invalid)?;
+        } else if !record.as_slice().trim_ascii().is_empty() && !is_comment(&record) {
+            let miscount = || {
+                format!("the row has {} cells, but the header has {}", record.len(), layout.positions.len())
+            };
+            if record.iter().skip(layout.positions.len()).any(|cell| !cell.trim_ascii().is_empty()) {
+                return Err(invalid(miscount()));
             }
-            self.positions.push(position);
+            if layout.positions.iter().skip(record.len()).any(|at| !sheet.columns[*at].name.is_empty()) {
+                shortage = Some(invalid(miscount()));
+            }
+            layout.fill(&record, place, schema, sheet).map_err(invalid)?;
+            last_cells = Some(record.len());
         }
-        Ok(())
     }
-
-    /// Whether the record holds the name of each time column, as the header of an appended file does.
-    fn is_header(&self, schema: &Schema) -> bool {
-        let has = |role| {
-            let column = schema.columns.iter().find(|column| column.role == Some(role));
-            column.is_some_and(|column| {
-                self.record.iter().any(|cell| name(&String::from_utf8_lossy(cell)) == column.name)
-            })
-        };
-        has(Role::Call) && has(Role::Return)
-    }
-
-    fn fill(&self, schema: &Schema, row: &mut Row) -> Result<(), String> {
-        let count = self.record.len();
-        let has_surplus =
-            self.record.iter().skip(self.positions.len()).any(|cell| !cell.trim_ascii().is_empty());
-        let mut absent = self.positions.iter().skip(count);
-        if has_surplus || absent.any(|at| !schema.columns[*at].name.is_empty()) {
-            return Err(format!("the row has {count} cells, but the header has {}", self.positions.len()));
+    let last_byte = reader.get_ref().get_ref().0.last;
+    let is_closed =
+        matches!(last_byte, Some(b'\n' | b'\r')) || (last_byte == Some(b'"') && shortage.is_none());
+    match last_cells {
+        Some(cells) if !is_closed => {
+            sheet.end_openly(layout.positions.get(cells - 1).copied(), shortage.is_some());
+            Ok(())
         }
-        for (at, (cell, position)) in self.record.iter().zip(&self.positions).enumerate() {
-            let column = &schema.columns[*position];
-            let is_value =
-                matches!(column.role, Some(Role::Value | Role::Result | Role::Expected | Role::New));
-            let cell = match cell {
-                // The spaces of a value count, since it may be appended to another.
-                _ if self.is_padded || !is_value => cell.trim_ascii(),
-                [line @ .., b'\r'] if at + 1 == count => line,
-                _ => cell,
-            };
-            let text = str::from_utf8(cell).map_err(|_| format!("`{}` is not UTF-8", column.name))?;
-            let form = match column.role {
-                Some(Role::Call | Role::Return) => self.time(text, &column.name)?,
-                _ => typed(text),
-            };
-            row.set(column.role, &column.name, form)?;
-        }
-        Ok(())
-    }
-
-    fn time(&self, text: &str, column: &str) -> Result<Form, String> {
-        if let Ok(whole) = text.parse() {
-            return Ok(Form::Int(whole));
-        }
-        // `1.73569E+18` lacks thirteen of its digits.
-        if let Some((mantissa, exponent)) = text.split_once("E+")
-            && exponent.parse().is_ok_and(|exponent: usize| mantissa.len() < exponent.saturating_add(2))
-        {
-            return Err(format!("`{column}` is {text}: a spreadsheet has rounded the times"));
-        }
-        Ok(match text {
-            _ if is_null(text) || matches!(text, "-" | "n/a" | "N/A") => Form::Nil,
-            // Where cells are separated by semicolons, the comma is the decimal mark.
-            _ if self.header.delimiter == b';' => Form::Text(text.replace(',', ".")),
-            _ => Form::Text(text.to_owned()),
-        })
+        _ => shortage.map_or(Ok(()), Err),
     }
 }
 
-impl<R: Read> Rows for Csv<R> {
-    fn read(&mut self, schema: &mut Schema, row: &mut Row) -> Result<bool, ParseError> {
-        if self.positions.is_empty() {
-            for _ in 0..=self.header.rows_above {
-                self.next_record()?;
+/// Returns the value of a cell. A number keeps its spelling, so `007` is not `7`, nor `1.10` `1.1`.
+#[inline]
+pub(super) fn typed(text: &str) -> Form {
+    let form = match text.as_bytes() {
+        [] => Some(Form::Nil),
+        b"true" => Some(Form::Bool(true)),
+        b"false" => Some(Form::Bool(false)),
+        [b'[' | b'{' | b'"', ..] => Form::parse(text, Syntax::Json),
+        [b'0'..=b'9' | b'-', ..] => number(text),
+        _ => None,
+    };
+    form.unwrap_or_else(|| Form::Text(text.to_owned()))
+}
+
+impl Layout {
+    fn of(header: &ByteRecord, sheet: &mut Sheet) -> Result<Layout, String> {
+        let mut layout = Layout::default();
+        for (at, cell) in header.iter().enumerate() {
+            let cell = String::from_utf8_lossy(cell);
+            let name = name(&cell);
+            layout.is_padded |= at > 0 && cell.starts_with(' ') || cell.trim_end_matches('\r').ends_with(' ');
+            let position = sheet.position(None, name.as_bytes(), at)?;
+            if layout.positions.contains(&position) && !name.is_empty() {
+                return Err(format!("the header has `{name}` twice"));
             }
-            self.take_header(schema).map_err(|detail| ParseError::invalid(self.place(), detail))?;
+            layout.positions.push(position);
         }
-        while self.next_record()? {
-            let place = self.place();
-            if self.record.as_slice().ends_with(END) {
-                let line =
-                    self.record.position().map_or(1, |start| usize::try_from(start.line()).unwrap_or(1));
-                return Err(ParseError::invalid(Place::Text { line, column: 1 }, "a quote is never closed"));
-            }
-            if self.record.as_slice().trim_ascii().is_empty() {
-                continue;
-            }
-            *row = Row { place, ..Row::default() };
-            match self.fill(schema, row) {
-                Ok(()) => return Ok(true),
-                Err(_) if self.is_header(schema) => {
-                    self.take_header(schema).map_err(|detail| ParseError::invalid(place, detail))?;
-                }
-                Err(_) if self.record.as_slice().starts_with(b"#") => {}
-                Err(detail) => return Err(ParseError::invalid(place, detail)),
-            }
-        }
-        Ok(false)
+        Ok(layout)
     }
+
+    fn fill(
+        &self,
+        record: &ByteRecord,
+        place: Place,
+        schema: &Schema,
+        sheet: &mut Sheet,
+    ) -> Result<(), String> {
+        let row = sheet.places.len();
+        for (at, (cell, &position)) in record.iter().zip(&self.positions).enumerate() {
+            let cell = match cell {
+                _ if self.is_padded => cell.trim_ascii(),
+                [line @ .., b'\r'] if at + 1 == record.len() => line,
+                // The spaces of a value count, since it may be appended to another.
+                _ => cell,
+            };
+            let column = &mut sheet.columns[position];
+            let text = str::from_utf8(cell).map_err(|_| format!("`{}` is not UTF-8", column.name))?;
+            match typed(text) {
+                Form::Nil => {}
+                object @ Form::Map(_) => json::set(sheet, schema, position, object)?,
+                value => column.set(row, value),
+            }
+        }
+        sheet.places.push(place);
+        Ok(())
+    }
+}
+
+impl<R: Read> Read for Tail<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.stream.read(buffer)?;
+        self.last = buffer[..count].last().copied().or(self.last);
+        Ok(count)
+    }
+}
+
+/// Returns the last line of the next record, or `None` at the end.
+fn next_record<R: Read>(
+    reader: &mut Reader<R>,
+    record: &mut ByteRecord,
+) -> Result<Option<Place>, ParseError> {
+    if !reader.read_byte_record(record).map_err(|error| ParseError::Io(error.into()))? {
+        return Ok(None);
+    }
+    let place =
+        |line: u64| Place::Text { line: usize::try_from(line).unwrap_or(usize::MAX).max(1), column: 1 };
+    if record.as_slice().ends_with(END) {
+        let start = record.position().map_or(1, ::csv::Position::line);
+        return Err(ParseError::invalid(place(start), "a quote is never closed"));
+    }
+    Ok(Some(place(reader.position().line().saturating_sub(1))))
+}
+
+/// Returns the cells that could be times. A row has at least one.
+fn numbers(record: &ByteRecord) -> impl Iterator<Item = &[u8]> {
+    record.iter().filter(|cell| cell.trim_ascii_start().first().is_some_and(u8::is_ascii_digit))
+}
+
+/// Whether a record repeats the names of columns, as the header of an appended file does.
+fn is_header(record: &ByteRecord, sheet: &Sheet) -> bool {
+    let is_name = |cell: &&[u8]| {
+        let cell = String::from_utf8_lossy(cell);
+        !name(&cell).is_empty() && sheet.columns.iter().any(|column| column.name == name(&cell))
+    };
+    numbers(record).next().is_none() && record.iter().filter(is_name).count() >= 3
+}
+
+fn is_comment(record: &ByteRecord) -> bool {
+    record.as_slice().starts_with(b"#") && numbers(record).count() < 2
 }
 
 fn reader<R: Read>(stream: R, delimiter: u8) -> Reader<R> {
@@ -209,32 +246,15 @@ fn name(cell: &str) -> &str {
     cell.trim_matches(|char: char| char.is_whitespace() || matches!(char, '\u{feff}' | '"'))
 }
 
-fn is_null(text: &str) -> bool {
-    matches!(text, "" | "null" | "NULL" | "nil" | "<nil>" | "None" | "NA")
-}
-
-/// Returns the value of a cell. A number stays text unless it prints the same, so `007` is not `7`, nor `1.10` `1.1`.
-fn typed(text: &str) -> Form {
-    let form = match text {
-        _ if is_null(text) => Some(Form::Nil),
-        "true" | "True" | "TRUE" => Some(Form::Bool(true)),
-        "false" | "False" | "FALSE" => Some(Form::Bool(false)),
-        _ if text.starts_with(['[', '{', '"']) => Form::parse(text, Syntax::Json),
-        _ if text.starts_with(|char: char| char.is_ascii_digit() || char == '-') => number(text),
-        _ => None,
-    };
-    form.unwrap_or_else(|| Form::Text(text.to_owned()))
-}
-
 fn number(text: &str) -> Option<Form> {
-    // Data frames write all integers of a column as floats if one cell is empty.
-    let text = text.trim_suffix(".0");
-    match text.parse::<i64>() {
-        Ok(whole) => (whole.format_into(&mut NumBuffer::new()) == text).then_some(Form::Int(whole)),
-        Err(_) if text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'.')) => {
-            Form::parse(text, Syntax::Json)
-                .filter(|form| matches!(form, Form::Number(printed) if printed == text))
-        }
-        Err(_) => None,
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    let digits = whole.trim_prefix('-');
+    let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_digits(digits) || !is_digits(fraction) || (digits.starts_with('0') && digits != "0") {
+        return None;
     }
+    Some(match text.parse::<i64>() {
+        Ok(whole) if text != "-0" => Form::Int(whole),
+        _ => Form::Number(text.to_owned()),
+    })
 }

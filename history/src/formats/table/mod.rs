@@ -1,33 +1,46 @@
 //! Histories with one row for each operation, which has a call time and a return time: CSV, JSON objects, and
 //! Porcupine's `Operation` as Go writes it.
 //!
-//! [`csv`] and [`json`] fill a [`row::Row`] according to the file's [`Schema`]. [`operation`] interprets it, with the help
-//! of [`status`] and [`porcupine`]. Rows come in any order, so all are held in memory. [`Table`] then presents them as
-//! Jepsen's invocations and completions, in the order of their times.
+//! Reading has three steps. [`csv`], [`json`] or [`document`] fills a [`Sheet`] with cells that have no meaning yet.
+//! [`propose`] arrives at a [`Mapping`] of its columns and words, or at the doubts that prevent one. [`operation`] then
+//! applies the mapping. Rows come in any order, so all are held in memory. [`Table`] presents them as Jepsen's invocations
+//! and completions, in the order of their times.
 
+mod audience;
 mod clients;
+mod clock;
 pub(super) mod csv;
+mod document;
 mod json;
+mod mapping;
 mod operation;
-mod porcupine;
-mod row;
+mod propose;
 mod schema;
-mod status;
+mod sheet;
+mod statement;
+mod words;
 
 use std::io::Read;
+use std::ops::Range;
+use std::path::Path;
 
+pub(crate) use audience::Audience;
 pub(crate) use schema::Schema;
 
 use self::clients::Clients;
+use self::mapping::Mapping;
 use self::operation::{Decoder, Operation};
-use self::row::Row;
+use self::propose::{Proposal, propose};
+use self::sheet::Sheet;
 use super::Form;
-use super::error::ParseError;
+use super::doubt::Doubts;
+use super::error::{FormatError, ParseError, Place};
 use super::jepsen::Lines;
 use super::jepsen::line::{Kind, Line};
 use super::order::{self, DistantTimes, Moment};
 
 /// The operations of a file, as a source of lines.
+#[derive(Default)]
 pub(super) struct Table {
     operations: Vec<Operation>,
     /// The invocation of operation `n` has the position `2n`, and its completion `2n + 1`.
@@ -35,72 +48,104 @@ pub(super) struct Table {
     functions: Vec<Form>,
     processes: Vec<Form>,
     clients: Vec<Form>,
-    omitted: Option<String>,
     warnings: Vec<String>,
 }
 
-/// Who reads the values of a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Audience {
-    /// A built-in model that takes the result of a write for the value that was written.
-    Registers,
-    /// A built-in model that needs the results of writes.
-    Transactions,
-    /// The user's own model, which gets what the file holds.
-    Own,
+/// A file that is ready to be read.
+pub(super) struct File<'a> {
+    pub(super) path: &'a Path,
+    pub(super) stream: Box<dyn Read>,
+    pub(super) schema: Schema,
 }
 
-/// The rows of a file in one syntax.
-trait Rows {
-    /// Overwrites `row` with the next one. Returns `false` at the end.
-    fn read(&mut self, schema: &mut Schema, row: &mut Row) -> Result<bool, ParseError>;
-
-    /// Describes skipped input that may have held an operation.
-    fn omitted(&self) -> Option<String> {
-        None
-    }
+/// The tables of some files, and the lines that state how they were read.
+pub(super) struct Reading {
+    pub(super) tables: Vec<Table>,
+    pub(super) statement: Vec<String>,
 }
 
 impl Table {
-    /// Reads a whole file.
-    pub(super) fn read(stream: impl Read, schema: Schema, audience: Audience) -> Result<Table, ParseError> {
-        Table::read_rows(stream, schema, audience, false)
+    /// Reads whole files with one mapping, since what a word in one of them means may show only in another.
+    pub(super) fn read<'a>(
+        files: impl IntoIterator<Item = Result<File<'a>, FormatError>>,
+    ) -> Result<Reading, FormatError> {
+        let mut sheet = Sheet::default();
+        let mut parts = Vec::new();
+        for file in files {
+            let File { path, stream, schema } = file?;
+            let start = sheet.places.len();
+            schema.fill(stream, &mut sheet).map_err(|error| error.in_file(path))?;
+            parts.push((path, schema, start..sheet.places.len()));
+        }
+        let (path, schema, _) = parts.first().expect("a file");
+        if let Some(detail) = schema.missing_array(&sheet) {
+            return Err(ParseError::at(Place::START, detail, schema::HINT).in_file(path));
+        } else if sheet.places.is_empty() {
+            return Ok(Reading {
+                tables: parts.iter().map(|_| Table::default()).collect(),
+                statement: Vec::new(),
+            });
+        }
+        let Proposal { mapping, doubts } = propose(&mut sheet, schema);
+        if !doubts.is_empty() {
+            return Err(FormatError::Doubtful { path: path.to_path_buf(), doubts: Doubts(doubts) });
+        }
+        let mapping =
+            mapping.map_err(|detail| ParseError::at(Place::START, detail, schema::HINT).in_file(path))?;
+        let mut tables = Vec::new();
+        for (path, schema, rows) in &parts {
+            let table = Table::of(&sheet, &mapping, schema, rows.clone(), false);
+            tables.push(table.map_err(|error| error.in_file(path))?);
+        }
+        Ok(Reading { tables, statement: statement::describe(&mapping, &sheet, schema) })
     }
 
-    /// Reads the start of a file, up to the first row that is cut off or damaged.
-    pub(super) fn read_sample(stream: impl Read, schema: Schema) -> Result<Table, ParseError> {
-        Table::read_rows(stream, schema, Audience::Registers, true)
+    /// Reads the start of a file, up to the first row that is cut off or damaged, and notes in `schema` what it shows.
+    /// All doubts get their likeliest answers, and are left to the reader of the whole file.
+    pub(super) fn read_sample(stream: impl Read, schema: &mut Schema) -> Table {
+        let mut sheet = Sheet::default();
+        let _damaged = schema.fill(stream, &mut sheet);
+        sheet.tear_open_ends();
+        schema.initial = sheet.initial.take();
+        let Ok(mapping) = propose(&mut sheet, schema).mapping else { return Table::default() };
+        let main_columns = [mapping.op, mapping.clock.call.column, mapping.clock.end.column];
+        schema.main_columns = main_columns.map(|at| sheet.columns[at].name.clone()).into();
+        schema.implied_unit = mapping.clock.implied_unit;
+        // Porcupine's example of a register has a flag for its function, and starts at 0 as Go's integers do.
+        let op = &sheet.columns[mapping.op];
+        let has_integers = |at: usize| sheet.columns[at].cells().all(|cell| cell.integer().is_some());
+        let mut arguments = mapping.functions.iter().filter_map(|function| function.argument.value());
+        if op.parent.is_some()
+            && op.cells().all(|cell| matches!(cell, Form::Bool(_)))
+            && mapping.key.is_none()
+            && arguments.all(has_integers)
+        {
+            schema.initial.get_or_insert(Form::Int(0));
+        }
+        Table::of(&sheet, &mapping, schema, sheet.rows(), true).unwrap_or_default()
     }
 
-    fn read_rows(
-        stream: impl Read,
-        mut schema: Schema,
-        audience: Audience,
+    fn of(
+        sheet: &Sheet,
+        mapping: &Mapping,
+        schema: &Schema,
+        rows: Range<usize>,
         is_sample: bool,
     ) -> Result<Table, ParseError> {
-        let mut rows = rows(stream, schema.csv);
-        let mut decoder = Decoder::new(audience);
-        let mut operations = Vec::new();
-        let mut row = Row::default();
-        loop {
-            let operation = match rows.read(&mut schema, &mut row) {
-                Ok(false) => break,
-                Ok(true) => {
-                    decoder.decode(&schema, &mut row).map_err(|detail| ParseError::invalid(row.place, detail))
-                }
-                Err(error) => Err(error),
-            };
-            match operation {
+        let mut decoder = Decoder::new(sheet, mapping, schema);
+        let mut operations = Vec::with_capacity(rows.len());
+        for row in rows {
+            match decoder.decode(row) {
                 Ok(operation) => operations.extend(operation),
                 Err(_) if is_sample => break,
-                Err(error) => return Err(error),
+                Err(detail) => return Err(ParseError::invalid(sheet.places[row], detail)),
             }
         }
         let times = |operation: &Operation| (operation.call_ns, operation.return_ns);
         if !operations.is_sorted_by_key(times) {
             operations.sort_by_cached_key(times);
         }
-        let clients = Clients::assign(&mut operations, &decoder.clients.forms, &schema);
+        let clients = Clients::assign(&mut operations, &decoder.clients.forms, schema);
         let mut moments = moments(&operations);
         if let Err(distant) = order::sort(&mut moments)
             && !is_sample
@@ -108,15 +153,13 @@ impl Table {
             let place = operations[distant.last.position / 2].place;
             return Err(ParseError::at(place, distant.describe(), DistantTimes::HINT));
         }
-        let warnings = [schema.warning(), decoder.statuses.warning(), clients.warning];
         Ok(Table {
             operations,
             moments: moments.into_iter(),
-            functions: decoder.function_names(),
+            functions: mapping.functions.iter().map(|function| function.name.clone()).collect(),
             processes: clients.processes,
             clients: decoder.clients.forms,
-            omitted: rows.omitted(),
-            warnings: warnings.into_iter().flatten().collect(),
+            warnings: Vec::from_iter(clients.warning),
         })
     }
 }
@@ -150,10 +193,6 @@ impl Lines for Table {
         Ok(true)
     }
 
-    fn omitted(&self) -> Option<String> {
-        self.omitted.clone()
-    }
-
     fn warnings(&self) -> Vec<String> {
         self.warnings.clone()
     }
@@ -164,13 +203,6 @@ impl Lines for Table {
 
     fn clients(&self) -> Option<&[Form]> {
         Some(&self.clients)
-    }
-}
-
-fn rows<'a>(stream: impl Read + 'a, csv: Option<csv::Header>) -> Box<dyn Rows + 'a> {
-    match csv {
-        Some(header) => Box::new(csv::Csv::new(stream, header)),
-        None => Box::new(json::Objects::new(stream)),
     }
 }
 

@@ -1,18 +1,16 @@
-//! Interprets a row as an operation: its times, its outcome, and which of its cells are the argument and the result.
-
-use std::mem::{Discriminant, discriminant, take};
+//! Applies a mapping to a row, which gives an operation. Nothing is guessed here.
 
 use rustc_hash::FxHashMap;
 
-use super::porcupine::Structs;
-use super::row::Row;
-use super::status::{self, Statuses};
-use super::{Audience, Schema};
+use super::audience::Effect;
+use super::mapping::{FunctionMapping, Mapping, Source};
+use super::sheet::Sheet;
+use super::{Audience, Schema, csv, words};
 use crate::formats::Form;
-use crate::formats::columns::{Columns, Role, simplified};
+use crate::formats::columns::Meaning;
+use crate::formats::edn::parser::Syntax;
 use crate::formats::error::Place;
 use crate::formats::jepsen::line::{Function, Kind};
-use crate::formats::time::Stamp;
 
 pub(super) struct Operation {
     pub(super) place: Place,
@@ -38,21 +36,11 @@ pub(super) struct Numbering {
     pub(super) forms: Vec<Form>,
 }
 
-pub(super) struct Decoder {
-    audience: Audience,
+pub(super) struct Decoder<'a> {
+    sheet: &'a Sheet,
+    mapping: &'a Mapping,
+    schema: &'a Schema,
     pub(super) clients: Numbering,
-    pub(super) statuses: Statuses,
-    codes: Numbering,
-    /// The function for each of the `codes`.
-    functions: Vec<NamedFunction>,
-    structs: Structs,
-    /// The way in which the first time is written.
-    notation: Option<Discriminant<Stamp>>,
-}
-
-struct NamedFunction {
-    name: Form,
-    function: Function,
 }
 
 impl Numbering {
@@ -65,280 +53,272 @@ impl Numbering {
     }
 }
 
-impl Decoder {
-    pub(super) fn new(audience: Audience) -> Decoder {
-        Decoder {
-            audience,
-            clients: Numbering::default(),
-            statuses: Statuses::default(),
-            codes: Numbering::default(),
-            functions: Vec::new(),
-            structs: Structs::default(),
-            notation: None,
-        }
+impl<'a> Decoder<'a> {
+    pub(super) fn new(sheet: &'a Sheet, mapping: &'a Mapping, schema: &'a Schema) -> Decoder<'a> {
+        Decoder { sheet, mapping, schema, clients: Numbering::default() }
     }
 
-    /// Returns `None` for an operation that can neither change nor observe anything.
-    pub(super) fn decode(&mut self, schema: &Schema, row: &mut Row) -> Result<Option<Operation>, String> {
-        if schema.is_porcupine {
-            self.structs.flatten(&schema.given, self.audience, row)?;
+    /// Returns `None` for a row that can neither change nor observe anything.
+    pub(super) fn decode(&mut self, row: usize) -> Result<Option<Operation>, String> {
+        if self.sheet.is_torn(row) {
+            return Ok(self.decode_torn(row));
         }
-        let number = self.number_function(take(&mut row.op), &schema.given)?;
-        let function = self.functions[number as usize].function;
-        let is_typed = self.audience != Audience::Own;
-        let (call_ns, return_ns) = self.times(schema, row)?;
+        self.decode_as(row, None)
+    }
 
-        let is_update = is_typed && function != Function::Other && !function.has_result();
-        // Without a status, the place of the result may say `timeout`.
-        if row.status.is_nil()
-            && !schema.has(Role::Status)
-            && !schema.is_porcupine
-            && let Some(word) = row.result.take_if(|result| status::replaces_status(result, is_update))
-        {
-            row.status = word;
+    /// A torn row has an unknown outcome, or is left out if even its call is incomplete.
+    fn decode_torn(&mut self, row: usize) -> Option<Operation> {
+        let function = &self.mapping.functions[self.mapping.function_of(self.sheet, row)];
+        let mut needed = function.argument.columns().into_iter().chain(self.mapping.key);
+        if function.effect == Effect::Observes || needed.any(|at| self.sheet.columns[at].number(row) == 0) {
+            return None;
         }
-        let mut kind = self.statuses.kind(row);
-        if return_ns.is_none() && kind == Kind::Ok {
-            kind = Kind::Info;
-        }
-        let mut argument = argument(function, row)?;
-        let mut result = row.result.take();
-        if function.has_result() && function != Function::Txn {
-            // One column may hold what is written and what is read.
-            let is_in_value = result.as_ref().is_none_or(|result| is_typed && result.is_nil());
-            if is_in_value && !schema.is_porcupine {
-                result = Some(take(&mut argument));
-            }
-            if (is_typed && status::truth(&row.found) == Some(false)) || result.is_none() {
-                result = Some(Form::Nil);
-            }
-        } else if is_typed && kind == Kind::Ok {
-            kind = self.acknowledge(function, &argument, &mut result, row)?;
-        }
-        if is_typed
-            && matches!(function, Function::Read | Function::Write | Function::Cas | Function::Dequeue)
-        {
-            empty_to_nil(&mut argument, function);
-            if let Some(result) = &mut result {
-                empty_to_nil(result, function);
-            }
-        }
-        if is_typed && function == Function::Append && (argument.is_nil() || argument.name() == Some("")) {
-            if !schema.has(Role::Value) {
-                return Err(NO_ARGUMENT.to_owned());
+        self.decode_as(row, Some(Meaning::Unknown)).ok().flatten()
+    }
+
+    #[inline]
+    fn decode_as(&mut self, row: usize, outcome: Option<Meaning>) -> Result<Option<Operation>, String> {
+        let Decoder { sheet, mapping, .. } = *self;
+        let number = mapping.function_of(sheet, row);
+        let function = &mapping.functions[number];
+        if function.is_skipped {
+            // A row with neither a function nor a time is a note, such as the settings of the test.
+            let has_time = !words::is_blank(sheet.columns[mapping.clock.call.column].cell(row));
+            if function.word.is_empty() && has_time {
+                return Err("the operation has no function".to_owned());
             }
             return Ok(None);
         }
-        if function == Function::Write && is_typed && !schema.has(Role::Value) {
-            return Err(NO_ARGUMENT.to_owned());
+        let times = mapping.clock.times(sheet, row)?;
+        let argument = self.argument(function, row)?;
+        if function.function == Function::Append && function.effect == Effect::Updates && argument.is_nil() {
+            return Ok(None);
         }
-        if kind != Kind::Ok {
-            result = None;
-        } else if !is_typed {
-            result.get_or_insert_default();
+        let mut meaning = outcome.unwrap_or_else(|| self.outcome(function, row));
+        if times.return_ns.is_none() && meaning != Meaning::Fail {
+            meaning = Meaning::Unknown;
         }
-        if !row.error.is_nil() {
-            row.extras.push(("error".to_owned(), take(&mut row.error)));
-        }
+        let (kind, result) = self.completion(function, meaning, &argument, row);
+        let client = mapping.client.map_or(Form::Nil, |at| unquoted(self.name(at, row)));
         Ok(Some(Operation {
-            place: row.place,
-            call_ns,
-            return_ns: return_ns.unwrap_or(call_ns),
-            client: self.clients.number(unquoted(take(&mut row.client))),
-            function: number,
+            place: sheet.places[row],
+            call_ns: times.call_ns,
+            return_ns: times.return_ns.unwrap_or(times.call_ns),
+            client: self.clients.number(if words::is_blank(&client) { Form::Nil } else { client }),
+            function: u32::try_from(number).expect("few functions"),
             kind,
-            key: take(&mut row.key),
+            key: mapping.key.map_or(Form::Nil, |at| self.name(at, row)),
             argument,
             result,
-            fields: extra_fields(row),
+            fields: self.fields(function, kind, row),
         }))
     }
 
-    /// Returns the name of each function, by its number.
-    pub(super) fn function_names(&self) -> Vec<Form> {
-        self.functions.iter().map(|function| function.name.clone()).collect()
-    }
-
-    fn number_function(&mut self, code: Form, given: &Columns) -> Result<u32, String> {
-        let number = self.codes.number(code);
-        if number as usize == self.functions.len() {
-            let code = &self.codes.forms[number as usize];
-            if code.is_nil() {
-                return Err("the operation has no function".to_owned());
-            }
-            let name = match (built_in_name(code, given), written_name(code, given)) {
-                (Some(name), _) if self.audience != Audience::Own => Form::keyword(name),
-                (_, name) if name.parse::<i64>().is_ok() && self.audience != Audience::Own => {
-                    return Err(format!("the function is {code}; name it, as in `--columns op.get={code}`"));
-                }
-                (_, name) => Form::Text(name),
-            };
-            self.functions.push(NamedFunction { name, function: function_of(code, given) });
-        }
-        Ok(number)
-    }
-
-    /// Returns the call time and the return time.
-    fn times(&mut self, schema: &Schema, row: &Row) -> Result<(u64, Option<u64>), String> {
-        let Some(call_ns) = schema.time_ns(Role::Call, row.called)? else {
-            return Err(format!("`{}` holds no time", schema.name(Role::Call).unwrap_or_default()));
+    fn outcome(&self, function: &FunctionMapping, row: usize) -> Meaning {
+        let meaning = self.mapping.outcomes.of(self.sheet, function, row);
+        let Some(at) = function.result.value() else { return meaning };
+        let column = &self.sheet.columns[at];
+        // An update may return what it wrote, whatever that says.
+        let is_echo = || {
+            let written = function.argument.value().map(|at| self.sheet.columns[at].cell(row));
+            function.effect == Effect::Updates && written == Some(column.cell(row))
         };
-        // A program that never sets the return time leaves it at 0.
-        let return_ns =
-            schema.time_ns(Role::Return, row.returned)?.filter(|time_ns| *time_ns > 0 || call_ns == 0);
-        let notation = *self.notation.get_or_insert(discriminant(&row.called));
-        if discriminant(&row.called) != notation
-            || (return_ns.is_some() && discriminant(&row.returned) != notation)
-        {
-            return Err(
-                "the times cannot be trusted: they mix numbers, dates with an offset and dates without"
-                    .to_owned(),
-            );
-        }
-        match return_ns {
-            Some(return_ns) if return_ns < call_ns => Err(format!(
-                "the times cannot be trusted: the operation returns at {return_ns} ns, before its call at {call_ns} ns"
-            )),
-            _ => Ok((call_ns, return_ns)),
+        match function.result_meanings.get(&column.number(row)) {
+            // The answer of an operation that did not complete is only a default value.
+            Some(Meaning::Mismatch) if meaning != Meaning::Ok => meaning,
+            Some(said) if !is_echo() => meaning.max(*said),
+            _ => meaning,
         }
     }
 
-    /// Reduces the result of an update to what a built-in model expects, and returns the outcome that it implies.
-    fn acknowledge(
+    /// Returns the kind of the completion, and its result unless that repeats the argument.
+    fn completion(
         &self,
-        function: Function,
+        function: &FunctionMapping,
+        meaning: Meaning,
         argument: &Form,
-        result: &mut Option<Form>,
-        row: &mut Row,
-    ) -> Result<Kind, String> {
-        use Function::{Add, Append, Cas, Delete, Enqueue, Remove, Transfer, Write};
-        let is_missing = status::truth(&row.found) == Some(false);
-        if is_missing && function != Delete {
-            return Ok(Kind::Info);
-        }
-        let Some(answer) = result.take().filter(|answer| !answer.is_nil()) else { return Ok(Kind::Ok) };
-        match function {
-            Cas | Transfer if answer != *argument => match status::truth(&answer) {
-                Some(true) => {}
-                Some(false) => *result = Some(Form::Bool(false)),
-                None => return Err(format!("the result is {answer}, expected true or false")),
-            },
-            Write | Append | Enqueue if answer == Form::Bool(false) && answer != *argument => {
-                return Ok(Kind::Info);
+        row: usize,
+    ) -> (Kind, Option<Form>) {
+        let found = self.mapping.outcomes.found.as_ref().and_then(|found| found.of(self.sheet, row));
+        let is_own = self.schema.audience == Audience::Own;
+        let removes = matches!(function.function, Function::Delete | Function::Remove);
+        let result = match (function.effect, meaning) {
+            (_, Meaning::Fail) | (Effect::Updates, Meaning::Mismatch) => return (Kind::Fail, None),
+            (_, Meaning::Unknown) | (Effect::Observes, Meaning::Mismatch) => return (Kind::Info, None),
+            (Effect::Updates, Meaning::Absent) if !removes => return (Kind::Info, None),
+            (Effect::Updates, _) => None,
+            (Effect::Observes | Effect::Opaque, Meaning::Absent) => Some(Form::Nil),
+            (Effect::Observes, Meaning::Ok) if found == Some(false) && !is_own => Some(Form::Nil),
+            (Effect::Observes, Meaning::Ok) => Some(self.gather(&function.result, row)),
+            (Effect::Conditional | Effect::Opaque, Meaning::Mismatch)
+            | (Effect::Conditional, Meaning::Absent) => Some(Form::Bool(false)),
+            (Effect::Conditional, Meaning::Ok) if function.returns_previous => {
+                let previous = self.gather(&function.result, row);
+                Some(Form::Bool(argument.pair().is_some_and(|(expected, _)| *expected == previous)))
             }
-            // The result may be the old value or a revision, and must not pass for the value that was written.
-            Write | Add | Remove | Enqueue | Delete if self.audience == Audience::Registers => {
-                if answer != *argument && !status::is_success_word(&answer) {
-                    row.extras.push(("result".to_owned(), answer));
+            (Effect::Conditional, Meaning::Ok) if found == Some(false) && function.result == Source::None => {
+                return (Kind::Info, None);
+            }
+            (Effect::Conditional, Meaning::Ok) if function.function == Function::Acquire => {
+                Some(self.gather(&function.result, row)).filter(|token| token.integer().is_some())
+            }
+            (Effect::Conditional, Meaning::Ok) => None,
+            (Effect::Opaque, Meaning::Ok) if function.result == Source::None && !is_own => None,
+            (Effect::Opaque, Meaning::Ok) => match self.gather(&function.result, row) {
+                Form::Nil if function.function == Function::Txn && !is_own => None,
+                result => Some(result),
+            },
+        };
+        (Kind::Ok, result)
+    }
+
+    fn argument(&self, function: &FunctionMapping, row: usize) -> Result<Form, String> {
+        match (&function.argument, function.effect) {
+            // This is how a read of a versioned register is invoked.
+            (_, Effect::Observes) if matches!(function.result, Source::Versioned { .. }) => {
+                Ok(Form::Vector(vec![Form::Nil, Form::Nil]))
+            }
+            (Source::Cell(at), Effect::Conditional) if function.function == Function::Cas => {
+                match self.value(*at, row) {
+                    Form::Vector(halves) => {
+                        Ok(Form::Vector(halves.into_iter().map(|half| self.present(half)).collect()))
+                    }
+                    value => Err(format!(
+                        "a cas of {value}, expected [old, new], or the columns `expected` and `new`"
+                    )),
                 }
             }
-            _ => *result = Some(answer),
+            // A piece that is appended is text, whatever it says.
+            (Source::Cell(at), Effect::Updates) if function.function == Function::Append => {
+                Ok(match self.sheet.columns[*at].cell(row) {
+                    text @ Form::Text(piece) if !piece.is_empty() => text.clone(),
+                    _ => self.value(*at, row),
+                })
+            }
+            (source, _) => Ok(self.gather(source, row)),
         }
-        Ok(Kind::Ok)
+    }
+
+    #[inline]
+    fn gather(&self, source: &Source, row: usize) -> Form {
+        match source {
+            Source::None => Form::Nil,
+            Source::Cell(at) => self.value(*at, row),
+            Source::Pair { expected, new } => {
+                Form::Vector(vec![self.value(*expected, row), self.value(*new, row)])
+            }
+            Source::Fields(fields) => {
+                let present = fields.iter().filter(|(_, at)| self.sheet.columns[*at].number(row) != 0);
+                Form::Map(present.map(|(name, at)| (name.clone(), self.value(*at, row))).collect())
+            }
+            Source::One => Form::Int(1),
+            Source::PutIf { value, version, count_puts, omits_zero } => {
+                let cell = |at: &Option<usize>| at.map_or(Form::Nil, |at| self.value(at, row));
+                let version = match cell(version) {
+                    Form::Nil if *omits_zero => Form::Int(0),
+                    version => version,
+                };
+                let mut fields = vec![(Form::keyword("value"), cell(value))];
+                if *count_puts && let Some(expected) = version.integer() {
+                    fields.push((Form::keyword("next"), Form::Int(expected.saturating_add(1))));
+                }
+                fields.insert(1, (Form::keyword("version"), version));
+                Form::Map(fields)
+            }
+            Source::Versioned { value, version } => {
+                let cell = |at: &Option<usize>| at.map_or(Form::Nil, |at| self.value(at, row));
+                match cell(value) {
+                    Form::Nil => Form::Vector(vec![Form::Nil, Form::Nil]),
+                    value => Form::Vector(vec![cell(version), value]),
+                }
+            }
+        }
+    }
+
+    /// Returns a cell as an argument or a result.
+    #[inline]
+    fn value(&self, at: usize, row: usize) -> Form {
+        let is_loose = !self.schema.audience.has_plain_values() && self.schema.delimiter().is_some();
+        match self.sheet.columns[at].cell(row) {
+            Form::Number(text) if self.mapping.values.numeric[at] => number(text),
+            // These models ask for flags, and Python spells them differently.
+            Form::Text(text) if is_loose && matches!(text.as_str(), "True" | "TRUE") => Form::Bool(true),
+            Form::Text(text) if is_loose && matches!(text.as_str(), "False" | "FALSE") => Form::Bool(false),
+            cell => self.present(cell.clone()),
+        }
+    }
+
+    /// Replaces a word for no value by nil. Neither CSV nor Go can tell the empty string from an absent value.
+    #[inline]
+    fn present(&self, value: Form) -> Form {
+        let absent = &self.mapping.values.absent;
+        match &value {
+            Form::Text(text) if text.is_empty() && self.schema.audience != Audience::Own => Form::Nil,
+            _ if !absent.is_empty() && absent.contains(&value) => Form::Nil,
+            _ => value,
+        }
+    }
+
+    /// Returns a cell as the name of a key or a client, or as a further field.
+    #[inline]
+    fn name(&self, at: usize, row: usize) -> Form {
+        match (self.sheet.columns[at].cell(row), self.schema.delimiter()) {
+            (Form::Text(text), Some(_)) if text.trim_ascii().len() < text.len() => {
+                csv::typed(text.trim_ascii())
+            }
+            (Form::Number(text), delimiter) if delimiter.is_none() || self.mapping.values.numeric[at] => {
+                number(text)
+            }
+            (cell, _) => cell.clone(),
+        }
+    }
+
+    /// Returns the error and the further fields, under names that the fields of an event do not have.
+    fn fields(&self, function: &FunctionMapping, kind: Kind, row: usize) -> Vec<(String, Form)> {
+        let mut fields = Vec::new();
+        for &at in &function.extras {
+            if !words::is_blank(self.sheet.columns[at].cell(row)) {
+                fields.push((field_name(&self.sheet.columns[at].field), self.name(at, row)));
+            }
+        }
+        let outcomes = &self.mapping.outcomes;
+        if kind != Kind::Ok {
+            let stated = outcomes.error.iter().chain(&outcomes.status).map(|words| words.column);
+            let mut reasons = stated.chain(function.result.value()).map(|at| self.name(at, row));
+            if let Some(reason) = reasons.find(|reason| !words::is_zero(reason)) {
+                fields.push(("error".to_owned(), reason));
+            }
+        } else if function.effect == Effect::Updates {
+            // It may be the old value or a revision, and must not pass for the value that was written.
+            let result = self.gather(&function.result, row);
+            if !words::is_zero(&result) && words::listed(&result).is_none() {
+                fields.push(("result".to_owned(), result));
+            }
+        }
+        fields
     }
 }
 
-/// Returns the meaning of a cell in the column of functions.
-pub(super) fn function_of(code: &Form, given: &Columns) -> Function {
-    match Function::of(code) {
-        function if function != Function::Other && !given.has_functions() => function,
-        _ => built_in_name(code, given).map_or(Function::Other, |name| Function::of(&Form::keyword(name))),
-    }
-}
-
-/// Returns the number of a client or a function that is written as a string.
-pub(super) fn unquoted(form: Form) -> Form {
+/// Returns the number of a client that is written as a string.
+fn unquoted(form: Form) -> Form {
     let number =
         form.name().and_then(|name| name.parse::<i64>().ok().filter(|number| number.to_string() == name));
     number.map_or(form, Form::Int)
 }
 
-const NO_ARGUMENT: &str =
-    "no column is known as the value that is written; name it with `--columns value=NAME`";
-
-fn written_name(code: &Form, given: &Columns) -> String {
-    let code = code.name().map_or_else(|| code.to_string(), str::to_owned);
-    given.function(&code).map_or(code, str::to_owned)
+/// Spells a number as JSON's are, so that `2.0` is `2`.
+fn number(text: &str) -> Form {
+    Form::parse(text, Syntax::Json).unwrap_or_else(|| Form::Number(text.to_owned()))
 }
 
-/// Returns the name that the built-in models have for a function such as `GET` or `CompareAndSwap`.
-fn built_in_name(code: &Form, given: &Columns) -> Option<&'static str> {
-    const NAMES: [&str; 18] = [
-        "read", "get", "r", "write", "put", "w", "cas", "append", "delete", "txn", "add", "remove",
-        "enqueue", "dequeue", "drain", "acquire", "release", "transfer",
-    ];
-    match simplified(&written_name(code, given)).as_str() {
-        "set" => Some("write"),
-        "del" | "d" => Some("delete"),
-        "finalread" => Some("final-read"),
-        "compareandswap" | "compareandset" => Some("cas"),
-        name => NAMES.into_iter().find(|known| *known == name),
+fn field_name(name: &str) -> String {
+    if matches!(name, "index" | "time" | "type" | "process" | "f" | "value" | "key")
+        || name.starts_with("ordeal/")
+    {
+        format!("column-{name}")
+    } else if name.eq_ignore_ascii_case("node") || name.eq_ignore_ascii_case("final") {
+        name.to_ascii_lowercase()
+    } else {
+        name.to_owned()
     }
-}
-
-/// Returns the argument, which for a cas or a transfer may be spread over several columns.
-fn argument(function: Function, row: &mut Row) -> Result<Form, String> {
-    let value = row.value.take().unwrap_or_default();
-    let has_ends = || !row.extra("to").is_nil();
-    match function {
-        Function::Cas if value.pair().is_some() && row.new.as_ref().is_none_or(Form::is_nil) => Ok(value),
-        Function::Cas if has_ends() => {
-            Ok(Form::Vector(vec![row.extra("from").clone(), row.extra("to").clone()]))
-        }
-        Function::Cas => match (row.expected.take(), row.new.take()) {
-            (Some(expected), Some(new)) if !new.is_nil() => Ok(Form::Vector(vec![expected, new])),
-            (Some(expected), _) => Ok(Form::Vector(vec![expected, value])),
-            (None, Some(new)) => Ok(Form::Vector(vec![value, new])),
-            (None, None) if value.parts().is_some() || matches!(value, Form::Map(_)) => Ok(value),
-            (None, None) => {
-                Err(format!("a cas of {value}, expected [old, new], or the columns `expected` and `new`"))
-            }
-        },
-        Function::Transfer if has_ends() => {
-            let amount = if value.is_nil() { row.extra("amount").clone() } else { value };
-            let field = |name| (Form::keyword(name), row.extra(name).clone());
-            Ok(Form::Map(vec![field("from"), field("to"), (Form::keyword("amount"), amount)]))
-        }
-        Function::Write if value.is_nil() => Ok(row.new.take().unwrap_or_default()),
-        _ => Ok(value),
-    }
-}
-
-/// CSV cannot tell the empty string from an absent value, and neither can a Go program.
-fn empty_to_nil(value: &mut Form, function: Function) {
-    match value {
-        Form::Text(text) if text.is_empty() => *value = Form::Nil,
-        Form::Vector(halves) if function == Function::Cas => {
-            for half in halves {
-                empty_to_nil(half, Function::Write);
-            }
-        }
-        _ => {}
-    }
-}
-
-/// Returns the extra fields, under names that the fields of an event do not have.
-fn extra_fields(row: &mut Row) -> Vec<(String, Form)> {
-    let unused = [
-        (Role::Expected, row.expected.take()),
-        (Role::New, row.new.take()),
-        (Role::Found, Some(take(&mut row.found))),
-    ];
-    for (role, cell) in unused {
-        if let Some(cell) = cell.filter(|cell| !cell.is_nil()) {
-            row.extras.push((role.name().to_owned(), cell));
-        }
-    }
-    let mut fields = take(&mut row.extras);
-    for (name, _) in &mut fields {
-        if matches!(name.as_str(), "index" | "time" | "type" | "process" | "f" | "value" | "key")
-            || name.starts_with("ordeal/")
-        {
-            name.insert_str(0, "column-");
-        } else if name.eq_ignore_ascii_case("node") || name.eq_ignore_ascii_case("final") {
-            name.make_ascii_lowercase();
-        }
-    }
-    fields.shrink_to_fit();
-    fields
 }
