@@ -78,6 +78,9 @@ pub(super) fn execute(args: &ConvertArgs) -> CommandResult {
     let subject = args.history.open_with(&args.input, &args.history.with, Duration::MAX)?;
     let from = subject.pipeline.input.detected_format().map_err(input_error)?;
     let totals = write_atomically(&args.output, |part| write(args, &subject, part, to))?;
+    for line in subject.pipeline.input.mapping() {
+        say(line);
+    }
     print_summary(args, from, to, totals)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::FileType;
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -60,9 +60,10 @@ pub(super) struct HistoryArgs {
     /// The format of the input [default: detected]
     #[arg(long, visible_alias = "from", value_name = "FORMAT")]
     format: Option<Format>,
-    /// The columns or fields whose names are unusual, e.g. op=kind,call=t0,return=t1 (docs/formats.md)
+    /// What unusual columns and words mean, e.g. call=t0,result.cas=swapped,status.ok=STORED,ignore=x; may be
+    /// repeated (docs/formats.md)
     #[arg(long, value_name = "MEANING=NAME,…")]
-    columns: Option<Columns>,
+    columns: Vec<Columns>,
     /// Whether the lines or the times give the order of events [default: inferred]
     #[arg(long, value_name = "lines|times")]
     order: Option<Order>,
@@ -253,7 +254,9 @@ impl HistoryArgs {
         input.format = self.format.or(input.format);
         input.independent = self.independent.or(input.independent);
         input.order = self.order.or(input.order);
-        input.columns = self.columns.clone().unwrap_or_default();
+        for columns in &self.columns {
+            input.columns.extend(columns);
+        }
     }
 
     /// Finds the files of a history, and copies those that are streams.
@@ -274,7 +277,15 @@ impl HistoryArgs {
             )));
         }
         let path = run.as_ref().map_or_else(|| file(what), |run| Ok(run.history()))?;
-        let other_files = others.iter().map(|name| file(name)).collect::<Result<_, _>>()?;
+        // A pattern of the shell often matches the first file too.
+        let identity = |name: &str| Path::new(name).metadata().ok().map(|found| (found.dev(), found.ino()));
+        let mut identities = BTreeSet::from_iter(identity(what));
+        let mut other_files = Vec::new();
+        for name in others {
+            if identity(name).is_none_or(|identity| identities.insert(identity)) {
+                other_files.push(file(name)?);
+            }
+        }
         let watchdog = Watchdog::new(self.timeout, self.memory).after(started.elapsed());
         Ok(Located { path, other_files, run, watchdog })
     }
@@ -428,7 +439,7 @@ impl Subject {
         let (name, model) = (&self.name, &self.pipeline.model);
         let text = error.to_string().lines().map(printable).collect::<Vec<_>>().join("\n");
         let (cause, error) = match error {
-            CheckError::Format(error) => (Cause::BadInput, error.into()),
+            CheckError::Format(error) => return input_error(error),
             CheckError::NoSuchKey { key, known: keys } => {
                 let hint = suggest_keys(&key, &keys.iter().map(String::as_str).collect());
                 (Cause::Usage, anyhow!("{name}: {text}\nhint: {hint}"))

@@ -8,6 +8,7 @@ mod check;
 mod compare;
 mod convert;
 mod crash_test;
+mod doubt;
 mod export;
 mod input;
 mod list;
@@ -138,7 +139,7 @@ fn usage_error(error: impl Into<anyhow::Error>) -> Failure {
 }
 
 fn input_error(error: impl Into<anyhow::Error>) -> Failure {
-    Failure::of(Cause::BadInput)(error)
+    Failure::of(Cause::BadInput)(doubt::with_command(error.into()))
 }
 
 fn set_up_error(error: impl Into<anyhow::Error>) -> Failure {

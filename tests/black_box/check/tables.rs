@@ -33,8 +33,40 @@ fn the_logs_of_clients_are_one_history_in_every_command() {
 
     example.edit("b.csv", "2,put,x,b", "1,put,x,b");
     example.edit("b.csv", "\n1", "\n1,get,x,,1735689600.0,1735689600.05\n1");
-    example.run("check a.csv b.csv").exits(0).stderr_has("--with");
+    assert_eq!(proposed(&example, "check a.csv b.csv"), "check a.csv --with b.csv");
     example.run("check a.csv --with b.csv").exits(10);
+}
+
+/// Returns the arguments of the first command that a refusal prints.
+fn proposed(example: &Example, arguments: &str) -> String {
+    let refusal = example.run(arguments).exits(3);
+    assert_eq!(refusal.stdout, "");
+    let (_, command) = refusal.stderr.split_once("run: ordeal ").expect(&refusal.stderr);
+    command.lines().next().expect("a command").to_owned()
+}
+
+#[test]
+fn a_doubt_is_settled_by_the_command_that_it_prints() {
+    let example = Example::empty();
+    example.write(
+        "odd.csv",
+        "what,value,a,b,state,ttl\nput,1,10,20,SAVED,5\nput,2,30,40,SAVED,5\nget,1,50,60,SAVED,\n",
+    );
+    let command = proposed(&example, "check odd.csv --columns call=a,return=b");
+    let mapping = example.json(&command, 10)["mapping"].to_string();
+    assert!(mapping.contains("op=what") && mapping.contains("ok: SAVED"), "{mapping}");
+    assert!(example.run(&command).exits(10).stdout.starts_with("  read as: "));
+    for other in ["show odd.csv", "report odd.csv -o -", "convert odd.csv odd.edn"] {
+        example.run(&proposed(&example, &format!("{other} --columns call=a,return=b"))).exits(0);
+    }
+}
+
+#[test]
+fn a_file_that_is_named_twice_counts_once() {
+    let example = Example::empty();
+    example.write("a.csv", &format!("{HEADER}1,append,x,a,1,2\n"));
+    example.write("b.csv", &format!("{HEADER}2,get,x,a,3,4\n"));
+    example.run("check a.csv --with ./a.csv b.csv b.csv").exits(0);
 }
 
 #[test]
@@ -78,6 +110,16 @@ fn the_documented_table_has_a_stale_read() {
     let example = logs();
     example.write("table.csv", page.split("```csv\n").nth(1).unwrap().split("```").next().unwrap());
     assert_eq!(example.json("check table.csv", 10)["anomalies"][0]["kind"], "stale read");
+}
+
+#[test]
+fn the_documented_doubts_are_those_that_are_printed() {
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/formats.md")).unwrap();
+    let block = |start: &str| page.rsplit(start).next().unwrap().split("```").next().unwrap();
+    let example = Example::empty();
+    example.write("won.csv", block("```csv\n"));
+    assert_eq!(example.run("check won.csv").exits(3).stderr, block("$ ordeal check won.csv\n"));
+    example.run(&proposed(&example, "check won.csv")).exits(0);
 }
 
 /// The test holds the pipe open, so only the time limit can end the command.

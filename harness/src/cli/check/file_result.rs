@@ -36,6 +36,9 @@ pub(super) struct FileResult {
     sentence: String,
     #[serde(skip)]
     reason: String,
+    /// How the columns and words of a table were read.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    mapping: Vec<String>,
     counts: Counts,
     keys: usize,
     pub(super) anomalies: Vec<AnomalyRecord>,
@@ -100,6 +103,7 @@ impl FileResult {
             } else {
                 analysis.reason().to_owned()
             },
+            mapping: subject.pipeline.input.mapping().to_vec(),
             counts: analysis.counts,
             keys: analysis.keys,
             anomalies: Vec::new(),
@@ -215,6 +219,7 @@ impl FileResult {
         if is_verbose && (1..self.anomalies_count).contains(&details.len()) {
             details.push(format!("… and {} more", self.anomalies_count - details.len()));
         }
+        details.splice(..0, self.mapping.iter().cloned());
         if let Some(report) = &self.isolation {
             let text = report.details(is_verbose);
             details.extend(text.lines().filter(|line| !line.is_empty()).map(str::to_owned));

@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
+use anyhow::anyhow;
 use ordeal_history::formats::{Input, Relation};
 
 use super::CheckArgs;
 use crate::cli::input::{stream, warn};
+use crate::cli::{Failure, doubt, input_error};
 
 /// The files of one history.
 pub(super) struct Files<'a> {
@@ -16,23 +18,23 @@ pub(super) struct Files<'a> {
 }
 
 /// Returns the histories to check. A process that `is_resumed` continues with files that are checked one by one.
-pub(super) fn of(args: &CheckArgs, is_resumed: bool) -> Vec<Files<'_>> {
+pub(super) fn of(args: &CheckArgs, is_resumed: bool) -> Result<Vec<Files<'_>>, Failure> {
     let is_one = match &args.what[..] {
         [_] => true,
         _ if !args.history.with.is_empty() => true,
         _ if args.separately || is_resumed => false,
-        _ => are_parts(args),
+        _ => are_parts(args)?,
     };
-    match args.what.split_first() {
+    Ok(match args.what.split_first() {
         Some((first, others)) if is_one => {
             vec![Files { first, others: [others, &args.history.with].concat(), is_alone: true }]
         }
         _ => args.what.iter().map(|first| Files { first, others: Vec::new(), is_alone: false }).collect(),
-    }
+    })
 }
 
-/// Examines the files, and tells the user if they are or may be one history.
-fn are_parts(args: &CheckArgs) -> bool {
+/// Examines the files. If they may or may not be one history, the user has to say which.
+fn are_parts(args: &CheckArgs) -> Result<bool, Failure> {
     let mut inputs = Vec::new();
     for path in args.what.iter().map(Path::new).filter(|path| path.is_file()) {
         let mut input = Input::new(path, None);
@@ -42,17 +44,20 @@ fn are_parts(args: &CheckArgs) -> bool {
     // A stream cannot be examined without using it up.
     let has_streams = args.what.iter().any(|name| stream(name).is_some());
     let relation = if has_streams { Relation::Doubtful } else { Relation::of(&inputs) };
-    let warning = match relation {
-        Relation::Separate => return false,
+    match relation {
+        Relation::Separate => Ok(false),
         Relation::Parts => {
-            "the files have different clients, so they are checked as one history\n\
-             hint: --separately checks them one by one"
+            warn(&["the files have different clients, so they are checked as one history\n\
+                    hint: --separately checks them one by one"
+                .to_owned()]);
+            Ok(true)
         }
-        Relation::Doubtful => {
-            "the files are checked one by one, which hides anomalies if they are the logs of one history's clients\n\
-             hint: `FILE --with FILE…` checks them together, and --separately confirms this"
-        }
-    };
-    warn(&[warning.to_owned()]);
-    relation == Relation::Parts
+        Relation::Doubtful => Err(input_error(anyhow!(
+            "no verdict, because the files may be the logs of one history's clients, or histories of their own\n\
+             hint: if they are one history, run: {}\n\
+             hint: otherwise run: {}",
+            doubt::joining(&args.what),
+            doubt::extended(&["--separately"])
+        ))),
+    }
 }

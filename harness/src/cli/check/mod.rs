@@ -96,8 +96,8 @@ Consistency models (-c), for key-value, set, counter, queue and log histories:
   acknowledged              reads may be stale, but no acknowledged write is lost
   convergent                writes may be lost, but replicas agree in the end
 
-Exit codes: 0 valid, 10 invalid, 15 an availability requirement is not met, 11 unknown, 3 a file is missing or \
-damaged, 2 a flag is wrong or a key does not occur, 13 your own model or checker failed. For several files, the first of \
+Exit codes: 0 valid, 10 invalid, 15 an availability requirement is not met, 11 unknown, 3 a file is missing, \
+damaged or in doubt, 2 a flag is wrong or a key does not occur, 13 your own model or checker failed. For several files, the first of \
 10, 13, 15, 11, 3, 2, 0 that applies.")]
 pub struct CheckArgs {
     /// History files of any format (docs/formats.md), `-` for standard input, or names or paths of runs
@@ -142,7 +142,7 @@ pub(super) fn execute(args: &CheckArgs) -> CommandResult {
     if let Ok(resumed) = std::env::var(RESUME_VARIABLE) {
         total = serde_json::from_str(&resumed).unwrap_or(total);
     }
-    let histories = histories::of(args, total.files > 0);
+    let histories = histories::of(args, total.files > 0)?;
     for files in histories.iter().skip(total.files) {
         let result = check_within_limits(args, files, &total);
         print_result(args, files, result, &mut total)?;
