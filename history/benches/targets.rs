@@ -84,7 +84,7 @@ impl Workload {
             returned: draft.returned.map(|ns| (ns, Outcome::Ok(draft.answer, Claim::default()))),
             node: None,
         });
-        History { operations: operations.collect() }
+        History::new(operations.collect())
     }
 
     fn drafts(&self) -> Vec<Draft> {
@@ -334,7 +334,7 @@ fn hard() {
 fn online() {
     for keys in [1, 100] {
         let each = (0..keys).map(|key| unique(1_000_000 / keys, 100, 0, false).history(&format!("k{key}")));
-        let mut all = History { operations: each.flat_map(|history| history.operations).collect() };
+        let mut all = History::new(each.flat_map(|history| history.operations).collect());
         (0..).zip(&mut all.operations).for_each(|(id, operation)| operation.id = OpId(id));
         let events = events_of(&all);
         let mut online = Online::default();

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
+use crate::display::Notation;
 use crate::operation::{Call, ClientId, Event, OpId, Operation};
 
 /// Operations in the order of their ids. Every key starts out absent.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct History {
     /// The operations.
     pub operations: Vec<Operation>,
+    /// How messages write its times and its clients. Equal histories may differ in that.
+    pub notation: Notation,
 }
 
 /// An event that is inconsistent with earlier ones.
@@ -74,7 +77,21 @@ pub enum HistoryError {
     AnswerDoesNotFit(OpId),
 }
 
+impl PartialEq for History {
+    fn eq(&self, other: &History) -> bool {
+        self.operations == other.operations
+    }
+}
+
+impl Eq for History {}
+
 impl History {
+    /// Returns a history in Ordeal's own notation.
+    #[must_use]
+    pub fn new(operations: Vec<Operation>) -> History {
+        History { operations, notation: Notation::default() }
+    }
+
     /// Groups the operations by key, each group in id order.
     #[must_use]
     pub fn by_key(&self) -> BTreeMap<Arc<str>, Vec<&Operation>> {
@@ -226,7 +243,7 @@ impl HistoryBuilder {
     /// Returns the history.
     #[must_use]
     pub fn finish(self) -> History {
-        History { operations: self.operations }
+        History::new(self.operations)
     }
 }
 

@@ -4,14 +4,13 @@ use std::collections::HashSet;
 
 use maud::{Html, html};
 use ordeal_base::text::head;
-use ordeal_history::History;
 use ordeal_history::check::{Analysis, isolation};
-use ordeal_history::display::Excerpts;
+use ordeal_history::display::{Excerpts, Notation};
+use ordeal_history::{ClientId, History};
 use ordeal_results::artifacts::AnomalyRecord;
 use ordeal_results::verdict::{Failing, full_stop};
 use serde::Serialize;
 
-use super::bands::Band;
 use super::entry::{Entry, class};
 use super::markup::{self, SENTENCE_CHARS, Text, cell};
 use super::svg::{self, Axis, BandRows, WIDTH, rounded};
@@ -84,7 +83,7 @@ impl Counterexample {
         html! {
             h2 { "Counterexample: " (cell(&self.title)) }
             @if is_first {
-                noscript { (self.draw(&rows, &context.bands)) }
+                noscript { (self.draw(&rows, context)) }
             } @else {
                 (markup::note(&self.sentence))
             }
@@ -123,6 +122,7 @@ impl Counterexample {
     fn row(&self, op: &dyn Entry, excerpts: &Excerpts<'_>, context: &Context, is_logical: bool) -> Html {
         let facts = op.facts();
         let time = |ns: u64| match is_logical {
+            _ if context.notation.follows_file() => context.notation.moment(ns),
             true => ns.to_string(),
             false => format!("{}.{:06} s", ns / 1_000_000_000, ns / 1_000 % 1_000_000),
         };
@@ -133,7 +133,7 @@ impl Counterexample {
                     (marker) "#" (facts.id)
                     @if let Some(origin) = context.origins.describe(facts.id) { " " span.dim { (Text(origin)) } }
                 }
-                td { "c" (facts.client) }
+                td { (Text(context.notation.client_label(ClientId(facts.client)))) }
                 td { (time(facts.invoked_ns)) }
                 td { (facts.returned_ns.map_or("never".to_owned(), time)) }
                 td.what {
@@ -145,22 +145,29 @@ impl Counterexample {
         }
     }
 
-    fn draw(&self, rows: &[&dyn Entry], bands: &[Band]) -> Html {
+    fn draw(&self, rows: &[&dyn Entry], context: &Context) -> Html {
         let excerpts = self.excerpts(rows, LABEL_CHARS / 3);
         let axis = Axis::around(rows);
-        let bands = BandRows::new(axis, bands);
+        let bands = BandRows::new(axis, &context.bands);
         let bottom = bands.height() + rows.len() as f64 * ROW_HEIGHT;
         let content = html! {
             (bands.draw(bottom))
-            (axis.draw(bands.height(), bottom))
+            (axis.draw(bands.height(), bottom, &context.notation))
             @for (row, &op) in rows.iter().enumerate() {
-                (self.draw_operation(op, &excerpts, axis, bands.height() + row as f64 * ROW_HEIGHT))
+                (self.draw_operation(op, &excerpts, axis, bands.height() + row as f64 * ROW_HEIGHT, &context.notation))
             }
         };
         svg::drawing(bottom + 20.0, "the operations of the counterexample over time", &content)
     }
 
-    fn draw_operation(&self, op: &dyn Entry, excerpts: &Excerpts<'_>, axis: Axis, top: f64) -> Html {
+    fn draw_operation(
+        &self,
+        op: &dyn Entry,
+        excerpts: &Excerpts<'_>,
+        axis: Axis,
+        top: f64,
+        notation: &Notation,
+    ) -> Html {
         let facts = op.facts();
         let left = axis.x(facts.invoked_ns);
         let right = axis.x(facts.end_ns());
@@ -169,7 +176,7 @@ impl Counterexample {
         let (emphasis, marker) = self.marks(facts.id);
         html! {
             g class={ "op " (emphasis) } transform={ "translate(0 " (top) ")" } {
-                text.lane y="30" { "c" (facts.client) }
+                text.lane y="30" { (Text(notation.client_label(ClientId(facts.client)))) }
                 rect class=(class(facts.status)) x=(rounded(left)) y="19" width=(rounded(width)) height="14" {}
                 text x=(rounded(x)) y="14" text-anchor=(anchor) {
                     (marker) "#" (facts.id) " " (Text(head(&op.text(excerpts), LABEL_CHARS)))

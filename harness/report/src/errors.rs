@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use ordeal_base::mask;
 use ordeal_base::text::one_line;
-use ordeal_history::display::{Status, moment};
+use ordeal_history::display::{Notation, Status};
 use ordeal_output::escape::ends;
 use serde::Serialize;
 
@@ -93,8 +93,8 @@ impl ErrorCount {
 
     /// Formats the most frequent reasons as rows of a summary.
     #[must_use]
-    pub fn rows(counts: &[ErrorCount]) -> String {
-        let mut lines = Vec::from_iter(counts.iter().take(LINES_MAX).map(ErrorCount::line));
+    pub fn rows(counts: &[ErrorCount], notation: &Notation) -> String {
+        let mut lines = Vec::from_iter(counts.iter().take(LINES_MAX).map(|count| count.line(notation)));
         if let Some(rest) = counts.get(LINES_MAX..).filter(|rest| !rest.is_empty()) {
             let total: usize = rest.iter().map(ErrorCount::total).sum();
             lines.push(format!("{total} for other reasons, which the report lists"));
@@ -107,11 +107,11 @@ impl ErrorCount {
         self.failed + self.unknown
     }
 
-    fn line(&self) -> String {
+    fn line(&self, notation: &Notation) -> String {
         let counts = [(self.failed, "failed"), (self.unknown, "unknown")];
         let counts =
             counts.iter().filter(|(count, _)| *count > 0).map(|(count, word)| format!("{count} {word}"));
-        let mut times = vec![moment(self.first_ns), moment(self.last_ns)];
+        let mut times = vec![notation.moment(self.first_ns), notation.moment(self.last_ns)];
         times.dedup();
         format!("{}, {}: {}", Vec::from_iter(counts).join(" and "), times.join(" to "), self.reason)
     }
@@ -182,7 +182,9 @@ mod tests {
             node: None,
         };
         let operations = Vec::from_iter((0..).zip(errors).map(operation));
-        let lines = Vec::from_iter(ErrorCount::all(&entries(&operations)).iter().map(ErrorCount::line));
+        let lines = Vec::from_iter(
+            ErrorCount::all(&entries(&operations)).iter().map(|count| count.line(&Notation::default())),
+        );
         let expected = [
             "5 failed, 4.000 s to 8.000 s: no reply in # ms",
             "2 failed, 0.000 s to 1.000 s: status 503",

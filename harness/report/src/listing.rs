@@ -1,7 +1,7 @@
 //! Reads the operations of a run or a file for the tools that list them without checking them.
 
 use ordeal_history::check::{CheckError, Pipeline};
-use ordeal_history::display::{Row, Timeline};
+use ordeal_history::display::{Notation, Row, Timeline};
 use ordeal_history::formats::{Caveats, FaultNote};
 use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, History};
@@ -23,6 +23,7 @@ pub struct FileListing {
     pub faults: Vec<FaultNote>,
     pub warnings: Vec<String>,
     pub caveats: Caveats,
+    pub notation: Notation,
 }
 
 impl FileListing {
@@ -33,16 +34,23 @@ impl FileListing {
         let omits_initial_writes = pipeline.input.initial.is_some() && pipeline.weaker_promise().is_some();
         if pipeline.model.is_key_value() && !omits_initial_writes && pipeline.input.is_key_value()? {
             let (imported, caveats) = pipeline.load()?;
+            let notation = imported.loaded.history.notation.clone();
             let (operations, warnings) = (Listing::Keys(imported.loaded.history), imported.loaded.warnings);
-            return Ok(FileListing { operations, faults: imported.faults, warnings, caveats });
+            return Ok(FileListing { operations, faults: imported.faults, warnings, caveats, notation });
         }
-        let Timeline { mut rows, faults, warnings } =
+        let Timeline { mut rows, faults, warnings, notation } =
             Timeline::read_citing(&pipeline.input, pipeline.model.is_transactional(), cited)?;
         pipeline.require_keys(rows.iter().flat_map(|row| row.keys.clone()))?;
         let is_selected =
             |row: &Row| pipeline.keys.is_empty() || row.keys.iter().any(|key| pipeline.selects(key));
         rows.retain(|row| is_selected(row) || cited.contains(&row.id));
-        Ok(FileListing { operations: Listing::Rows(rows), faults, warnings, caveats: Caveats::default() })
+        Ok(FileListing {
+            operations: Listing::Rows(rows),
+            faults,
+            warnings,
+            caveats: Caveats::default(),
+            notation,
+        })
     }
 }
 

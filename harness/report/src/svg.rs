@@ -2,6 +2,7 @@
 
 use maud::{Html, html};
 use ordeal_base::text::head;
+use ordeal_history::display::Notation;
 
 use super::bands::{BANDS_MAX, Band};
 use super::entry::Entry;
@@ -17,6 +18,8 @@ const CHAR: f64 = 6.7;
 const BAND_HEIGHT: f64 = 16.0;
 const BAND_ROWS_MAX: usize = 20;
 const KIND_CHARS: usize = 12;
+/// The longest label of an axis that has the usual number of ticks.
+const LABEL_CHARS_MAX: usize = 14;
 
 /// Returns a drawing, with a description for screen readers.
 pub(super) fn drawing(height: f64, description: &str, content: &Html) -> Html {
@@ -58,15 +61,22 @@ impl Axis {
     }
 
     /// Draws vertical grid lines, labelled below `bottom`.
-    pub fn draw(self, top: f64, bottom: f64) -> Html {
-        let step_ns = round_step(|step| step > self.length_ns / 8);
+    pub fn draw(self, top: f64, bottom: f64, notation: &Notation) -> Html {
+        // Dates and Unix times have long labels.
+        let is_long = notation.follows_file() && notation.moment(self.until_ns()).len() > LABEL_CHARS_MAX;
+        let ticks_max = if is_long { 3 } else { 8 };
+        let step_ns =
+            round_step(|step| step > self.length_ns / ticks_max && step >= notation.resolution_ns());
         let digits = 9_usize.saturating_sub(step_ns.ilog10() as usize);
+        let label = |time_ns: u64| match notation.time_style() {
+            Some(style) => style.format(time_ns),
+            None => format!("{:.digits$} s", time_ns as f64 / 1e9),
+        };
         html! {
             @for tick in self.from_ns.div_ceil(step_ns)..=self.until_ns() / step_ns {
                 @let x = rounded(self.x(tick * step_ns));
-                @let seconds = (tick * step_ns) as f64 / 1e9;
                 line.tick x1=(x) x2=(x) y1=(top) y2=(bottom) {}
-                text.time x=(x) y=(bottom + 17.0) { (format!("{seconds:.digits$} s")) }
+                text.time x=(x) y=(bottom + 17.0) { (Text(label(tick * step_ns))) }
             }
         }
     }

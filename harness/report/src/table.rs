@@ -2,12 +2,13 @@
 //!
 //! The terminal evaluates a [filter](super::filter) on this same table, so that both select the same operations.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
 use ordeal_base::text::head;
-use ordeal_history::display::{AccessKind, Status};
-use ordeal_history::formats::Origins;
+use ordeal_history::ClientId;
+use ordeal_history::display::{AccessKind, Notation, Status};
+use ordeal_history::formats::{Origins, TimeStyle};
 use ordeal_output::escape::tail;
 use ordeal_plan::NodeNames;
 use serde::Serialize;
@@ -28,6 +29,7 @@ pub struct Context {
     pub bands: Vec<Band>,
     pub names: NodeNames,
     pub origins: Origins,
+    pub notation: Notation,
 }
 
 #[derive(Default)]
@@ -40,6 +42,8 @@ pub(super) struct Table {
     pub texts: Interner,
     pub reasons: Interner,
     pub nodes: Vec<Node>,
+    /// The clients that the file names, by their numbers.
+    pub clients: BTreeMap<u32, Client>,
     /// Whether the times count steps instead of nanoseconds.
     pub is_logical: bool,
 }
@@ -75,6 +79,13 @@ pub(super) struct Node {
     pub names: Vec<String>,
 }
 
+#[derive(Serialize)]
+pub(super) struct Client {
+    pub label: String,
+    /// What it answers to in a filter. Empty if the file has no name for it.
+    pub name: String,
+}
+
 #[derive(Default)]
 pub(super) struct Interner {
     pub all: Vec<String>,
@@ -83,9 +94,13 @@ pub(super) struct Interner {
 
 impl Table {
     /// Tabulates the `chosen` ones of `all` operations, in their order.
-    pub fn new(chosen: &[&dyn Entry], all: &[&dyn Entry], names: &NodeNames) -> Table {
+    pub fn new(chosen: &[&dyn Entry], all: &[&dyn Entry], context: &Context) -> Table {
+        let Context { names, notation, .. } = context;
         let reasons = Reasons::of(all);
-        let mut table = Table { is_logical: is_logical(all), ..Table::default() };
+        let mut table = Table {
+            is_logical: is_logical(all) || notation.time_style().is_some_and(TimeStyle::is_plain),
+            ..Table::default()
+        };
         let mut nodes = Interner::default();
         table.texts.index("");
         for &op in chosen {
@@ -103,12 +118,19 @@ impl Table {
                     size: access.size,
                 });
             }
+            let id = ClientId(facts.client);
+            if let Some(client) = notation.client_name(id) {
+                table.clients.entry(facts.client).or_insert_with(|| Client {
+                    label: notation.client_label(id),
+                    name: head(client.text().unwrap_or_default(), NAME_CHARS),
+                });
+            }
             table.rows.push(TableRow {
                 id: facts.id,
                 client: facts.client,
                 status: facts.status,
-                invoked_ns: facts.invoked_ns,
-                returned_ns: facts.returned_ns,
+                invoked_ns: notation.written_ns(facts.invoked_ns),
+                returned_ns: facts.returned_ns.map(|time_ns| notation.written_ns(time_ns)),
                 function: table.functions.index(&head(facts.function, VALUE_CHARS)),
                 node: nodes.index(facts.node.unwrap_or_default()),
                 argument,

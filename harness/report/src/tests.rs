@@ -115,7 +115,7 @@ fn ok(answer: Answer) -> Option<Outcome> {
 }
 
 fn concluded(summary: Summary, operations: Vec<Operation>, events: Vec<Event>) -> Concluded {
-    let history = History { operations };
+    let history = History::new(operations);
     let run_metrics = metrics(&history, window(&events, &history));
     let report = check(&history, &Budget::default(), &|_| {});
     Concluded {

@@ -1,9 +1,10 @@
 //! Encodes a history as the JSON columns that `script/history.js` reads.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use ordeal_base::text::head;
-use ordeal_history::display::{AccessKind, Status};
+use ordeal_history::display::{AccessKind, Status, printable};
+use ordeal_history::formats::TimeStyle;
 use ordeal_history::{Certificate, History, Report};
 use ordeal_plan::NodeNames;
 use ordeal_results::artifacts::{IncidentKind, RunDir, named_incident};
@@ -16,7 +17,7 @@ use super::entry::Entry;
 use super::lanes::NodeLane;
 use super::leaders::Leadership;
 use super::sample::Sample;
-use super::table::{Context, Node, Table};
+use super::table::{Client, Context, Interner, Node, Table};
 
 /// The length limit of a value in a counterexample.
 const HIGHLIGHTED_CHARS: usize = 96;
@@ -76,13 +77,14 @@ impl<'a> TimelineData<'a> {
             self.counterexamples.iter().flat_map(|each| &each.operations).copied().collect();
         let kept = highlighted.iter().chain(&self.observed).copied().collect();
         let Sample { entries, weights } = Sample::of(&self.entries, &kept, self.focus_ns());
-        let Context { bands, names, origins } = &self.context;
-        let table = Table::new(&entries, &self.entries, names);
+        let Context { bands, names, origins, notation } = &self.context;
+        let table = Table::new(&entries, &self.entries, &self.context);
         let base = table.rows.first().map_or(0, |first| first.invoked_ns);
         let offset = |ns: u64| i128::from(ns) - i128::from(base);
         let lane_of = assign_lanes(&entries, self.workers);
         let lanes = Vec::from_iter(BTreeSet::from_iter(lane_of.values().copied()));
-        let mut ops = Columns { weight: weights, ..self.columns(&table, base) };
+        let mut files = Interner::default();
+        let mut ops = Columns { weight: weights, ..self.columns(&table, base, &mut files) };
         ops.lane =
             table.rows.iter().map(|row| lanes.partition_point(|&it| it < lane_of[&row.client])).collect();
         let band = |(index, band): (usize, &Band)| {
@@ -101,7 +103,10 @@ impl<'a> TimelineData<'a> {
             base: base.to_string(),
             count: self.entries.len(),
             is_logical: table.is_logical,
+            time_style: notation.time_style(),
+            resolution_ns: notation.resolution_ns(),
             origin_unit: origins.unit(),
+            files: files.all,
             lanes: lanes.len(),
             ops,
             accesses: AccessColumns::of(&table),
@@ -110,6 +115,7 @@ impl<'a> TimelineData<'a> {
             texts: table.texts.all,
             reasons: table.reasons.all,
             nodes: table.nodes,
+            clients: table.clients,
             cited: self.cited_texts(&entries, &highlighted),
             bands: self.nearest(bands, |band| band.from_ns).map(band).collect(),
             leaders: self.nearest(&self.leaders, |each| each.from_ns).map(leader).collect(),
@@ -124,8 +130,9 @@ impl<'a> TimelineData<'a> {
         }
     }
 
-    fn columns(&self, table: &Table, base: u64) -> Columns {
+    fn columns(&self, table: &Table, base: u64, files: &mut Interner) -> Columns {
         let origins = &self.context.origins.by_id;
+        let has_files = origins.values().any(|origin| origin.file.is_some());
         let mut ops = Columns::default();
         let mut last_id = 0;
         let mut last_ns = base;
@@ -133,7 +140,10 @@ impl<'a> TimelineData<'a> {
             ops.id.push(row.id.wrapping_sub(std::mem::replace(&mut last_id, row.id)).cast_signed());
             ops.at.push(row.invoked_ns - std::mem::replace(&mut last_ns, row.invoked_ns));
             ops.took.push(since(row.invoked_ns, row.returned_ns));
-            ops.point.push(since(row.invoked_ns, self.points.get(&row.id).copied()));
+            ops.point.push(since(
+                row.invoked_ns,
+                self.points.get(&row.id).map(|&ns| self.context.notation.written_ns(ns)),
+            ));
             ops.client.push(row.client);
             ops.call.push(row.function);
             ops.argument.push(row.argument);
@@ -148,9 +158,13 @@ impl<'a> TimelineData<'a> {
                 Status::Unknown => 2,
             });
             if !origins.is_empty() {
-                let origin = origins.get(&row.id).copied().unwrap_or_default();
+                let origin = origins.get(&row.id).cloned().unwrap_or_default();
                 ops.invocation.push(since(0, origin.invoked));
                 ops.completion.push(since(0, origin.completed));
+                if has_files {
+                    let file = origin.file.map(|file| files.index(&printable(&file)) as u64);
+                    ops.file.push(since(0, file));
+                }
             }
         }
         ops
@@ -203,7 +217,10 @@ struct Data<'a> {
     base: String,
     count: usize,
     is_logical: bool,
+    time_style: Option<TimeStyle>,
+    resolution_ns: u64,
     origin_unit: &'static str,
+    files: Vec<String>,
     lanes: usize,
     ops: Columns,
     accesses: AccessColumns,
@@ -212,6 +229,7 @@ struct Data<'a> {
     texts: Vec<String>,
     reasons: Vec<String>,
     nodes: Vec<Node>,
+    clients: BTreeMap<u32, Client>,
     cited: HashMap<u64, [String; 2]>,
     bands: Vec<Value>,
     leaders: Vec<Value>,
@@ -240,6 +258,7 @@ struct Columns {
     weight: Vec<usize>,
     invocation: Vec<i64>,
     completion: Vec<i64>,
+    file: Vec<i64>,
 }
 
 #[derive(Default, Serialize)]

@@ -146,7 +146,7 @@ mod tests {
             returned: Some((at * 10 + 5, Outcome::Ok(answer, Claim::default()))),
             node: None,
         });
-        let history = History { operations: operations.collect() };
+        let history = History::new(operations.collect());
         let report = check(&history, &Budget::default(), &|_| {});
         assert_eq!(report.verdict, Verdict::Invalid);
         assert_eq!(report.anomalies[0].kind, AnomalyKind::StaleRead, "{:?}", report.anomalies);

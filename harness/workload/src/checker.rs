@@ -9,7 +9,7 @@ use anyhow::Context;
 use ordeal_history::Budget;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::check::{Analysis, Pipeline};
-use ordeal_history::display::{Row, Status, Timeline};
+use ordeal_history::display::{Notation, Row, Status, Timeline};
 use ordeal_history::formats::{Format, Input, JsonValue, UntypedOperation};
 use ordeal_history::models::ModelKind;
 use ordeal_output::secrets;
@@ -97,6 +97,7 @@ impl From<&Operation> for UntypedOperation {
             fields: Vec::new(),
             node: operation.node.clone(),
             is_final: operation.is_final,
+            notation: Notation::default(),
         }
     }
 }

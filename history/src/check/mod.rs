@@ -58,6 +58,7 @@ use crate::check::report::{Anomaly, Counts, KeyReport, Report, Verdict};
 use crate::check::verify::confirm;
 use crate::check::witness::{Certificate, core_of};
 use crate::cold_sort::ColdSort;
+use crate::display::Notation;
 use crate::history::History;
 use crate::linear::{Limit, Limits};
 use crate::operation::{Call, Claim, OpId, Operation};
@@ -114,7 +115,7 @@ fn check_noting(
 ) -> Report {
     let (keys, (counts, has_txns)) = rayon::join(|| history.by_key(), || survey(history));
     let mut keys: Vec<Key<'_>> =
-        keys.into_iter().map(|(name, operations)| Key::new(name, operations)).collect();
+        keys.into_iter().map(|(name, operations)| Key::new(name, operations, &history.notation)).collect();
     let mut checker = Checker::new(budget, progress, stop, keys.len());
     (checker.has_claims, checker.interim) = (counts.claims > 0, interim.clone());
     checker.has_txns = has_txns;
@@ -134,7 +135,8 @@ fn check_noting(
 /// it.
 pub fn verdict(history: &History, budget: &Budget) -> Verdict {
     let keys = history.by_key().into_iter();
-    let mut keys: Vec<Key<'_>> = keys.map(|(name, operations)| Key::new(name, operations)).collect();
+    let mut keys: Vec<Key<'_>> =
+        keys.map(|(name, operations)| Key::new(name, operations, &history.notation)).collect();
     let stop = AtomicBool::new(false);
     let checker = Checker::new(budget, &|_| {}, &stop, keys.len());
     checker.search(&mut keys);
@@ -169,6 +171,7 @@ fn survey(history: &History) -> (Counts, bool) {
 struct Key<'a> {
     name: Arc<str>,
     operations: Vec<&'a Operation>,
+    notation: &'a Notation,
     found: Found,
     steps: u64,
 }
@@ -193,8 +196,8 @@ impl Found {
 }
 
 impl<'a> Key<'a> {
-    fn new(name: Arc<str>, operations: Vec<&'a Operation>) -> Self {
-        Key { name, operations, found: Found::Nothing, steps: 0 }
+    fn new(name: Arc<str>, operations: Vec<&'a Operation>, notation: &'a Notation) -> Self {
+        Key { name, operations, notation, found: Found::Nothing, steps: 0 }
     }
 }
 
@@ -346,7 +349,12 @@ impl<'a> Checker<'a> {
     /// Looks for a violation that needs no search, for about as long as the last round took.
     fn check_without_search(&self, key: &Key<'_>, limits: &Limits<'_>) -> Found {
         let results = limits.steps.saturating_mul(VISITS_PER_STEP) / key.operations.len().max(1) as u64;
-        match explain::scan(&key.operations, usize::try_from(results).unwrap_or(usize::MAX), limits) {
+        match explain::scan(
+            &key.operations,
+            usize::try_from(results).unwrap_or(usize::MAX),
+            limits,
+            key.notation,
+        ) {
             None if self.broken_claims(key).is_empty() => Found::Nothing,
             anomaly => Found::Anomalous(anomaly),
         }
@@ -355,9 +363,9 @@ impl<'a> Checker<'a> {
     /// Returns the anomalies that do not depend on an order of the values.
     fn broken_claims(&self, key: &Key<'_>) -> Vec<Anomaly> {
         if self.has_txns && has_txns(&key.operations) {
-            explain::broken_txns(&key.operations)
+            explain::broken_txns(&key.operations, key.notation)
         } else if self.has_claims {
-            versions::broken(&key.operations)
+            versions::broken(&key.operations, key.notation)
         } else {
             Vec::new()
         }
@@ -391,14 +399,16 @@ impl<'a> Checker<'a> {
         let mut anomalies: Vec<Anomaly> = match &key.found {
             Found::Order(_) => Vec::new(),
             Found::Anomalous(anomaly) => anomaly.iter().cloned().collect(),
-            Found::NoOrder(evidence) => vec![explain::explain(&key.operations, evidence, &limits)],
+            Found::NoOrder(evidence) => {
+                vec![explain::explain(&key.operations, evidence, &limits, key.notation)]
+            }
             Found::GaveUp(_) | Found::Nothing => {
                 // Unless another key is invalid, the scan can change the verdict and may use the whole budget.
                 let limits = match self.violated_at.get() {
                     Some(_) => limits,
                     None => self.limits(u64::MAX, self.explain_deadline),
                 };
-                explain::scan(&key.operations, usize::MAX, &limits).into_iter().collect()
+                explain::scan(&key.operations, usize::MAX, &limits, key.notation).into_iter().collect()
             }
         };
         let named = anomalies.first().map(|anomaly| anomaly.operations[0]);

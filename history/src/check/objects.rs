@@ -15,7 +15,7 @@ use super::observed::{self, NOTHING_OBSERVED};
 use super::report::{Counts, Verdict};
 use super::search::{Found, search};
 use super::{Analysis, Budget, CheckError, Pipeline, Violation, etcd, fast};
-use crate::display::{counted, is_or_are, moment, printable};
+use crate::display::{counted, is_or_are, printable};
 use crate::formats::etcd::watch::{Delivery, is_delivery};
 use crate::formats::jepsen::keyless::Keyless;
 use crate::formats::jepsen::line::Function;
@@ -136,6 +136,8 @@ pub fn check_object(
 pub(super) struct Objects<'a> {
     pub(super) pipeline: &'a Pipeline,
     pub(super) ops: &'a [Op],
+    /// The key of each operation that failed.
+    pub(super) failed: &'a [Option<Form>],
     pub(super) caveats: &'a Caveats,
     pub(super) limits: Limits<'a>,
 }
@@ -153,11 +155,18 @@ impl<'a> Objects<'a> {
         for op in self.ops {
             objects.entry(op.key.as_ref().map(Form::to_value)).or_default().push(op);
         }
+        let mut failed = self.failed.len();
         if !self.pipeline.keys.is_empty()
             && !matches!(model, ModelKind::Txn | ModelKind::Etcd | ModelKind::Watch)
         {
             self.pipeline.require_keys(objects.keys().flatten().cloned())?;
             objects.retain(|key, _| key.as_ref().is_some_and(|key| self.pipeline.selects(key)));
+            failed =
+                self.failed.iter().flatten().filter(|key| self.pipeline.selects(&key.to_value())).count();
+        }
+        // A run counts its failed operations in its summary.
+        if self.pipeline.final_from_ns.is_some() {
+            failed = 0;
         }
         let mut shared = *self;
         shared.limits.memory_bytes /= rayon::current_num_threads().min(objects.len()).max(1);
@@ -171,13 +180,14 @@ impl<'a> Objects<'a> {
             }
             _ => objects.par_iter().map(|(_, ops)| shared.object(ops)).inspect(note).collect(),
         };
-        let operations = objects.values().map(Vec::len).sum();
+        let operations = failed + objects.values().map(Vec::len).sum::<usize>();
         let ok = objects.values().flatten().filter(|op| op.ok().is_some()).count();
         let valid = || {
             let (subject, verb) = (counted(operations, "operation"), is_or_are(operations));
             Analysis::new(Verdict::Valid, &format!("{subject} {verb} linearizable under the {model} model"))
         };
-        let counts = Counts { operations, ok, unknown: operations - ok, ..Counts::default() };
+        let counts =
+            Counts { operations, ok, failed, unknown: operations - ok - failed, ..Counts::default() };
         let mut analysis = worst(problems)?.unwrap_or_else(valid);
         if !objects.values().flatten().any(|op| observed::by_op(op, model)) {
             analysis.mark_unknown(NOTHING_OBSERVED);
@@ -292,9 +302,8 @@ impl<'a> Objects<'a> {
         let reads = ops.iter().filter(|op| op.function == Function::Read);
         let mut defects = reads.filter_map(|op| Some((op, decode::validate_balances(op.ok()?, accounts)?)));
         let (op, (kind, defect)) = defects.next()?;
-        let time = moment(self.caveats.written_ns(op.invoked_ns.unwrap_or_default()));
-        let sentence =
-            printable(&format!("the read #{} (c{} at {time}) returned {defect}", op.id, op.client));
+        let read = op.cite(self.caveats.written_ns(op.invoked_ns.unwrap_or_default()));
+        let sentence = printable(&format!("the read {read} returned {defect}"));
         let described = format!("{kind}: {sentence}");
         let count = 1 + defects.filter(|(_, (other, _))| *other == kind).count();
         Some(Analysis {

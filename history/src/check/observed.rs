@@ -116,7 +116,7 @@ mod tests {
         };
         let mut observed = Observations::default();
         for call in (0..).zip(calls) {
-            observed.add(&History { operations: vec![operation(call)] });
+            observed.add(&History::new(vec![operation(call)]));
         }
         observed.warning()
     }

@@ -72,7 +72,8 @@ impl Pipeline {
         let mut observations = Observations::default();
         // Checks one of the `left` remaining parts, in its share of the time that all parts have since `started`.
         let mut check_part = |part: usize, left: usize| -> Result<CheckedPart<T>, CheckError> {
-            let history = parts.load(part)?;
+            let mut history = parts.load(part)?;
+            history.notation = parts.caveats.notation.clone();
             observations.add(&history);
             let time = self.budget.time.saturating_sub(started.elapsed());
             let share = u32::try_from(left).map_or(time, |left| time / left);

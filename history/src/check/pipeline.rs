@@ -338,10 +338,12 @@ impl Pipeline {
             }
             None => {
                 let (mut ops, remarks) = self.input.operations(self.model.is_transactional())?;
-                ops.retain(|op| op.status != Status::Failed);
+                let failed =
+                    Vec::from_iter(ops.extract_if(.., |op| op.status == Status::Failed).map(|op| op.key));
                 let budget = self.after(started).budget;
                 let limits = crate::linear::Limits { stop: self.interim.stop_flag(), ..budget.limits() };
-                let objects = Objects { pipeline: self, ops: &ops, caveats: &remarks.caveats, limits };
+                let objects =
+                    Objects { pipeline: self, ops: &ops, failed: &failed, caveats: &remarks.caveats, limits };
                 let (analysis, candidates) = (objects.check()?, objects.initial_candidates());
                 (analysis, remarks, candidates)
             }
@@ -572,6 +574,10 @@ impl Caveats {
             format!(" that found {}", excerpts.found(value.map(Value::as_str)))
         });
         let end = operation.answered_ns().map_or_else(|| "an unknown time".to_owned(), time);
-        format!("{}{seen} ({} to {end})", excerpts.describe_call(operation), time(operation.invoked_ns))
+        format!(
+            "{}{seen} ({} to {end})",
+            excerpts.describe_call(operation, &self.notation),
+            time(operation.invoked_ns)
+        )
     }
 }

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use super::report::Verdict;
 use super::{Analysis, Budget};
 use crate::cold_sort::ColdSort;
-use crate::display::{Excerpts, Row, Status, counted, moment};
+use crate::display::{Excerpts, Row, Status, counted};
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::{Caveats, Form};
 use crate::linear::{Decision, Limit, Limits, Model, Stuck, Trace, decide, minimize, replay};
+use crate::operation::ClientId;
 
 /// The steps of all searches that minimize one counterexample.
 const MINIMIZE_STEPS_MAX: u64 = 5_000_000;
@@ -158,7 +159,7 @@ fn suspects(culprit: &Op, ops: &[&Op]) -> Vec<String> {
 
 /// `#7: process 3 called :dequeue at 1.200 s and got 5 at 1.210 s`.
 fn describe(op: &Op, row: &Row, caveats: &Caveats, excerpts: &Excerpts<'_>) -> String {
-    let time = |time_ns| moment(caveats.written_ns(time_ns));
+    let time = |time_ns| op.notation.moment(caveats.written_ns(time_ns));
     let outcome = match (row.status, row.returned_ns) {
         (Status::Ok, Some(time_ns)) if row.result.is_empty() => format!("succeeded at {}", time(time_ns)),
         (Status::Ok, Some(time_ns)) => format!("got {} at {}", excerpts.cut(&row.result), time(time_ns)),
@@ -167,6 +168,12 @@ fn describe(op: &Op, row: &Row, caveats: &Caveats, excerpts: &Excerpts<'_>) -> S
     let call = format!("{} {}", row.function, excerpts.cut(&row.argument));
     let call = call.trim_end();
     let key = op.key.as_ref().map_or_else(String::new, |key| format!(" on key {key}"));
-    let process = if op.process.integer().is_some() { op.client.to_string() } else { op.process.to_string() };
-    format!("#{}: process {process} called :{call}{key} at {} and {outcome}", op.id, time(row.invoked_ns))
+    let client = if op.notation.follows_file() {
+        op.notation.client(ClientId(op.client))
+    } else if op.process.integer().is_some() {
+        format!("process {}", op.client)
+    } else {
+        format!("process {}", op.process)
+    };
+    format!("#{}: {client} called :{call}{key} at {} and {outcome}", op.id, time(row.invoked_ns))
 }

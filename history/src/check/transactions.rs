@@ -10,7 +10,7 @@ use crate::formats::jepsen::operations::Op;
 use crate::formats::jepsen::txn::{MicroOp, key_name, micro_ops};
 use crate::formats::{Caveats, Form, Format, Imported, Remarks};
 use crate::models::{ModelKind, TxnOp};
-use crate::{Call, History, Verdict};
+use crate::{Call, ClientId, History, Verdict};
 
 /// Returns the result, the remarks on the file, and the candidates for an initial value.
 pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<String>), CheckError> {
@@ -147,6 +147,9 @@ impl Feeder<'_> {
         };
         self.is_observed = self.is_observed || observed::by_op(op, self.model);
         let process = (!op.process.is_nil()).then(|| atom(&mut self.txns, &op.process));
+        if let Some((process, client)) = process.zip(op.notation.client_name(ClientId(op.client))) {
+            self.txns.name_process(process, client);
+        }
         let completed = op.returned_ns.unwrap_or(u64::MAX);
         self.txns.begin(Header { id: op.id, process, status, invoked: op.invoked_ns, completed });
         let is_late = self.final_from_ns.is_some_and(|from_ns| op.invoked_ns >= Some(from_ns));

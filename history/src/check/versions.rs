@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
 use crate::cold_sort::ColdSort;
 use crate::display::{
-    Excerpts, describe_call, describe_observation, from_node, moment, observed, span, value_after,
+    Excerpts, Notation, describe_call, describe_observation, from_node, observed, value_after,
 };
 use crate::operation::{Answer, Call, Claim, OpId, Operation, Version, Versions};
 
@@ -14,13 +14,13 @@ use crate::operation::{Answer, Call, Claim, OpId, Operation, Version, Versions};
 const PER_KEY_MAX: usize = 5;
 
 /// Finds contradictions among the versions reported for one key, at most one per operation.
-pub(crate) fn broken(operations: &[&Operation]) -> Vec<Anomaly> {
+pub(crate) fn broken(operations: &[&Operation], notation: &Notation) -> Vec<Anomaly> {
     let has_claims =
         |operation: &&Operation| operation.claim().is_some_and(|claim| *claim != Claim::default());
     if !operations.iter().any(has_claims) {
         return Vec::new();
     }
-    let chain = Chain::of(operations);
+    let chain = Chain::of(operations, notation);
     let mut found = Vec::new();
     let mut known: HashSet<OpId> = HashSet::new();
     let checks: [(AnomalyKind, Check); 8] = [
@@ -71,11 +71,12 @@ struct Chain<'a> {
     reads: Vec<(Version, &'a Operation)>,
     /// The writes of unknown version: indeterminate, or acknowledged without one.
     unclaimed: Vec<&'a Operation>,
+    notation: &'a Notation,
 }
 
 impl<'a> Chain<'a> {
-    fn of(operations: &[&'a Operation]) -> Self {
-        let mut chain = Chain { writes: Vec::new(), reads: Vec::new(), unclaimed: Vec::new() };
+    fn of(operations: &[&'a Operation], notation: &'a Notation) -> Self {
+        let mut chain = Chain { writes: Vec::new(), reads: Vec::new(), unclaimed: Vec::new(), notation };
         for &operation in operations {
             let Versions { created, seen, .. } = claims(operation);
             let fails = matches!(operation.answer(), Some(Answer::CasFailed(_) | Answer::CasFailedAbsent));
@@ -110,7 +111,7 @@ fn replaced_newer<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         let replaced = claims(write).replaced.filter(|&replaced| replaced >= created)?;
         let sentence = format!(
             "{} created version {created}, which is not newer than the version {replaced} that it replaced",
-            describe_call(write)
+            describe_call(write, chain.notation)
         );
         Some((write, Vec::new(), sentence))
     });
@@ -125,8 +126,8 @@ fn duplicate_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         let excerpts = Excerpts::of(&[write, next]);
         let sentence = format!(
             "{} and {} both created version {created}",
-            excerpts.describe_call(write),
-            excerpts.describe_call(next)
+            excerpts.describe_call(write, chain.notation),
+            excerpts.describe_call(next, chain.notation)
         );
         (next, vec![write], sentence)
     });
@@ -154,15 +155,18 @@ fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         let excerpts = Excerpts::of(&[write, next, sibling.unwrap_or(write)]);
         let found = match (replaced, sibling.filter(|sibling| sibling.id != write.id)) {
             (Some(replaced), Some(sibling)) => {
-                format!("replaced the older version {replaced}, as did {}", excerpts.describe_call(sibling))
+                format!(
+                    "replaced the older version {replaced}, as did {}",
+                    excerpts.describe_call(sibling, chain.notation)
+                )
             }
             (Some(replaced), None) => format!("replaced the older version {replaced}"),
             (None, _) => "found the key absent".to_owned(),
         };
         let sentence = format!(
             "{} was acknowledged as version {created}, but {}, which created version {next_created}, {found}",
-            excerpts.describe_call(write),
-            excerpts.describe_call(next),
+            excerpts.describe_call(write, chain.notation),
+            excerpts.describe_call(next, chain.notation),
         );
         broken.push((next, vec![write], sentence));
     }
@@ -180,9 +184,9 @@ fn unknown_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let unknown = named.filter(|(version, by, _)| !is_created(*version) && !can_be_created(by));
     let violations = unknown.map(|(version, by, is_write)| {
         let clause = if is_write {
-            format!("{} replaced", describe_call(by))
+            format!("{} replaced", describe_call(by, chain.notation))
         } else {
-            format!("{} as", describe_observation(by))
+            format!("{} as", describe_observation(by, chain.notation))
         };
         (by, Vec::new(), format!("{clause} version {version}, which no write can have created"))
     });
@@ -199,7 +203,10 @@ fn value_mismatch<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
             let other = *first.entry(seen).or_insert(read);
             return (observed(other) != Some(value)).then(|| {
                 let excerpts = Excerpts::of(&[other, read]);
-                let (one, two) = (excerpts.describe_observation(other), excerpts.describe_observation(read));
+                let (one, two) = (
+                    excerpts.describe_observation(other, chain.notation),
+                    excerpts.describe_observation(read, chain.notation),
+                );
                 (read, vec![other], format!("{one} and {two}, both as version {seen}"))
             });
         };
@@ -212,7 +219,10 @@ fn value_mismatch<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         };
         (!fits).then(|| {
             let excerpts = Excerpts::of(&[read, write]);
-            let (observation, call) = (excerpts.describe_observation(read), excerpts.describe_call(write));
+            let (observation, call) = (
+                excerpts.describe_observation(read, chain.notation),
+                excerpts.describe_call(write, chain.notation),
+            );
             (read, vec![write], format!("{observation} as version {seen}, but {call} created that version"))
         })
     });
@@ -236,10 +246,10 @@ fn stale_reads<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         let excerpts = Excerpts::of(&[read, write]);
         let sentence = format!(
             "{} as version {seen}, {} after version {created} ({}) had been acknowledged to {}",
-            excerpts.describe_observation(read),
-            span(late_ns),
+            excerpts.describe_observation(read, chain.notation),
+            chain.notation.span(late_ns),
             content(write, &excerpts),
-            write.client,
+            chain.notation.client(write.client),
         );
         Some((read, vec![write], sentence))
     });
@@ -283,7 +293,7 @@ fn regressions<'a>(chain: &Chain<'a>) -> impl Iterator<Item = (Violation<'a>, bo
         let Some((known, earlier)) = newest else { continue };
         let is_valid = if is_write { version > known } else { version >= known };
         if !is_valid {
-            let sentence = describe_regression(operation, version, is_write, earlier, known);
+            let sentence = describe_regression(operation, version, is_write, earlier, known, chain.notation);
             broken.push(((operation, vec![earlier], sentence), is_write));
         }
     }
@@ -296,16 +306,17 @@ fn describe_regression(
     is_write: bool,
     earlier: &Operation,
     known: Version,
+    notation: &Notation,
 ) -> String {
     let excerpts = Excerpts::of(&[operation, earlier]);
     let clause = if is_write {
-        let (at, node) = (moment(operation.invoked_ns), from_node(operation));
-        format!("{} at {at}{node} created version {version}", excerpts.describe_call(operation))
+        let (at, node) = (notation.moment(operation.invoked_ns), from_node(operation));
+        format!("{} at {at}{node} created version {version}", excerpts.describe_call(operation, notation))
     } else {
-        format!("{} as version {version}", excerpts.describe_observation(operation))
+        format!("{} as version {version}", excerpts.describe_observation(operation, notation))
     };
-    let returned = moment(earlier.answered_ns().unwrap_or_default());
-    let (content, client) = (content(earlier, &excerpts), earlier.client);
+    let returned = notation.moment(earlier.answered_ns().unwrap_or_default());
+    let (content, client) = (content(earlier, &excerpts), notation.client(earlier.client));
     format!("{clause}, although version {known} ({content}) had been returned to {client} at {returned}")
 }
 

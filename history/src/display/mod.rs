@@ -2,11 +2,13 @@
 
 mod access;
 mod excerpts;
+mod notation;
 mod timeline;
 pub mod txn;
 
 pub use access::{Access, AccessKind};
 pub use excerpts::Excerpts;
+pub use notation::{ClientName, Notation};
 pub use timeline::{Row, Status, Timeline};
 
 use crate::operation::{Answer, Call, Operation, Value};
@@ -94,7 +96,7 @@ pub fn values(operation: &Operation) -> Vec<&str> {
     values
 }
 
-/// Formats a time as `12.550 s`.
+/// Formats a time of a run as `12.550 s`. A history may come from a file, so its times go through its [`Notation`].
 #[must_use]
 pub fn moment(time_ns: u64) -> String {
     let ms = time_ns / 1_000_000;
@@ -102,7 +104,7 @@ pub fn moment(time_ns: u64) -> String {
 }
 
 /// Formats a duration as `212 ms`, `1.204 s`, `80 µs` or `7 ns`.
-pub(crate) fn span(time_ns: u64) -> String {
+fn span(time_ns: u64) -> String {
     match time_ns {
         0..1_000 => format!("{time_ns} ns"),
         1_000..1_000_000 => format!("{} µs", time_ns / 1_000),
@@ -125,8 +127,8 @@ pub(crate) fn from_node(operation: &Operation) -> String {
 }
 
 /// Like [`Excerpts::describe_call`], for the only operation whose values a sentence quotes.
-pub(crate) fn describe_call(operation: &Operation) -> String {
-    Excerpts::of(&[operation]).describe_call(operation)
+pub(crate) fn describe_call(operation: &Operation, notation: &Notation) -> String {
+    Excerpts::of(&[operation]).describe_call(operation, notation)
 }
 
 /// Returns the value that a completed operation observed: `Some(None)` for an absent key, and `None` if it
@@ -154,8 +156,8 @@ pub(crate) fn value_after(operation: &Operation) -> Option<Option<&Value>> {
 }
 
 /// Like [`Excerpts::describe_observation`], for the only operation whose values a sentence quotes.
-pub(crate) fn describe_observation(operation: &Operation) -> String {
-    Excerpts::of(&[operation]).describe_observation(operation)
+pub(crate) fn describe_observation(operation: &Operation, notation: &Notation) -> String {
+    Excerpts::of(&[operation]).describe_observation(operation, notation)
 }
 
 impl<'a> Excerpts<'a> {
@@ -184,8 +186,8 @@ impl<'a> Excerpts<'a> {
     }
 
     /// Describes an operation as a noun phrase: `the write of "a" by c3`.
-    pub(crate) fn describe_call(&self, operation: &Operation) -> String {
-        let client = operation.client;
+    pub(crate) fn describe_call(&self, operation: &Operation, notation: &Notation) -> String {
+        let client = notation.client(operation.client);
         match &operation.call {
             Call::Read => format!("the read by {client}"),
             Call::Write(value) => format!("the write of {} by {client}", self.quoted(value)),
@@ -200,12 +202,14 @@ impl<'a> Excerpts<'a> {
     }
 
     /// Describes an observation: `c4 read "a" at 12.550 s from n2`.
-    pub(crate) fn describe_observation(&self, operation: &Operation) -> String {
-        let (client, at, node) = (operation.client, moment(operation.invoked_ns), from_node(operation));
+    pub(crate) fn describe_observation(&self, operation: &Operation, notation: &Notation) -> String {
+        let client = notation.client(operation.client);
+        let at = notation.moment(operation.invoked_ns);
+        let node = from_node(operation);
         let seen = observed(operation).map(|seen| seen.map(Value::as_str));
         let cas = |detail: String| format!("a compare-and-set by {client} {detail}");
         let clause = match (&operation.call, seen) {
-            (Call::Txn(_), _) => return txn::describe_observation(operation, self),
+            (Call::Txn(_), _) => return txn::describe_observation(operation, self, notation),
             (Call::Cas { new, .. }, Some(seen)) if operation.answer() == Some(&Answer::CasDone) => match seen
             {
                 Some(old) => format!("{client} replaced {} with {}", self.quoted(old), self.quoted(new)),
@@ -217,7 +221,7 @@ impl<'a> Excerpts<'a> {
             }
             (Call::Cas { expected: None, .. }, None) => cas("found the key present".to_owned()),
             (_, Some(seen)) => format!("{client} read {}", self.shown(seen)),
-            (_, None) => format!("{} took effect", self.describe_call(operation)),
+            (_, None) => format!("{} took effect", self.describe_call(operation, notation)),
         };
         format!("{clause} at {at}{node}")
     }

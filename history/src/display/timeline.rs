@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::shortened;
+use super::{Notation, shortened};
 use crate::formats::jepsen::operations::Op;
 use crate::formats::{FaultNote, Form, FormatError, Input, etcd};
 
@@ -10,7 +10,7 @@ use crate::formats::{FaultNote, Form, FormatError, Input, etcd};
 const CHARS_MAX: usize = 4_096;
 
 /// The operations and faults of a history, as text.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct Timeline {
     /// The operations, by ascending id.
     pub rows: Vec<Row>,
@@ -18,6 +18,8 @@ pub struct Timeline {
     pub faults: Vec<FaultNote>,
     /// Warnings about the file.
     pub warnings: Vec<String>,
+    /// How to write the times and the clients of the rows.
+    pub notation: Notation,
 }
 
 /// One operation. All text comes from the file and must be escaped before it is shown.
@@ -25,7 +27,7 @@ pub struct Timeline {
 pub struct Row {
     /// The operation's position among the invocations, shown as `#id`.
     pub id: u64,
-    /// The client, shown as `c4`.
+    /// The number of the client.
     pub client: u32,
     /// The keys that the operation names; empty in a history of a single object.
     pub keys: Vec<String>,
@@ -101,7 +103,12 @@ impl Timeline {
                     row.returned_ns.map(|time_ns| remarks.caveats.written_ns(time_ns).max(row.invoked_ns));
             }
             rows.sort_by_key(|row| row.id);
-            Ok(Timeline { rows, faults: remarks.faults, warnings: remarks.warnings })
+            Ok(Timeline {
+                rows,
+                faults: remarks.faults,
+                warnings: remarks.warnings,
+                notation: remarks.caveats.notation,
+            })
         })
     }
 }

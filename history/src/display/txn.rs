@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, moment};
+use crate::display::{Excerpts, Notation, SHOWN_CHARS_MAX, from_node};
 use crate::models::{Compare, OpResult, Test, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, KeyTxnRet, Operation, Value};
 
@@ -127,9 +127,15 @@ fn listed<'a>(items: impl Iterator<Item = (&'a Value, String)>, excerpts: &Excer
 }
 
 /// Describes an observation: `c4 read a0 = "40", a1 = "57" at 12.550 s from n2`.
-pub(crate) fn describe_observation(operation: &Operation, excerpts: &Excerpts<'_>) -> String {
-    let (client, at, node) = (operation.client, moment(operation.invoked_ns), from_node(operation));
-    let Call::Txn(txn) = &operation.call else { return excerpts.describe_observation(operation) };
+pub(crate) fn describe_observation(
+    operation: &Operation,
+    excerpts: &Excerpts<'_>,
+    notation: &Notation,
+) -> String {
+    let client = notation.client(operation.client);
+    let at = notation.moment(operation.invoked_ns);
+    let node = from_node(operation);
+    let Call::Txn(txn) = &operation.call else { return excerpts.describe_observation(operation, notation) };
     let subject = || {
         format!(
             "transaction {} ({}) by {client} at {at}{node}",

@@ -107,6 +107,7 @@ impl Source for WithInitial {
         let mut caveats = Caveats { has_initial_writes: true, ..self.inner.caveats() };
         caveats.written_times.iter_mut().for_each(|(time_ns, _)| *time_ns = time_ns.saturating_add(1));
         caveats.final_times.iter_mut().for_each(|time_ns| *time_ns = time_ns.saturating_add(1));
+        caveats.notation.shift(1);
         caveats
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::detect::{Detected, SAMPLE_BYTES};
 use super::error::{FormatError, ParseError, Place};
 use super::jepsen::{self, Lines, export};
+use super::legend::Legend;
 use super::order::merge::Merge;
 use super::order::survey::{Watched, survey};
 use super::table::{Audience, Table};
@@ -119,8 +120,13 @@ impl Input {
             let mut detected = part.open()?;
             // The times of one client may all be whole seconds.
             *detected.implied_unit() = unit;
+            let time_style = detected.dialect.time_style();
             let mut lines = part.lines(detected, audience)?;
             merge.add(&mut *lines, Some(number)).map_err(|error| part.in_file(error))?;
+            merge.describe_file(
+                &part.path,
+                &lines.take_legend().unwrap_or_else(|| Legend::of_events(time_style)),
+            );
         }
         Ok(Box::new(merge.finish().map_err(|error| self.in_file(error))?))
     }

@@ -17,6 +17,7 @@ mod input;
 pub(crate) mod jepsen;
 mod json_value;
 pub mod jsonl;
+mod legend;
 mod lines;
 mod order;
 mod origins;
@@ -26,6 +27,7 @@ mod record;
 mod source;
 mod table;
 mod time;
+mod time_style;
 mod untyped;
 mod write;
 
@@ -49,6 +51,8 @@ pub use origins::{Origin, Origins};
 pub use reader::{Imported, Reader, collect, load};
 pub use record::{FaultNote, Record};
 pub use source::Caveats;
+pub use time_style::TimeStyle;
+pub(crate) use time_style::WrittenTimes;
 pub use untyped::{UntypedHistory, UntypedOperation};
 pub use write::Writer;
 

@@ -4,6 +4,7 @@
 //! notes them in a compact list. For any other check, the file is read again when somebody asks.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use serde::Serialize;
 
@@ -11,6 +12,7 @@ use super::jepsen::line::Line;
 use super::jepsen::operations::Step;
 use super::{Caveats, Form, Format, FormatError, Input, Place};
 use crate::check::Pipeline;
+use crate::display::printable;
 
 /// Where the operations of a history are in its file. It is empty for Ordeal's formats, whose files have the ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,13 +25,23 @@ pub struct Origins {
 }
 
 /// The numbers of the entries of one operation.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Origin {
     /// That of the invocation.
     pub invoked: Option<u64>,
     /// That of the completion.
     pub completed: Option<u64>,
+    /// The file, if the history has several. It must be escaped before it is shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<Arc<str>>,
+}
+
+/// One of the files of a history that has several.
+struct Part {
+    name: Arc<str>,
+    /// Whether its entries are read from its lines.
+    has_lines: bool,
 }
 
 /// The numbers of the entries that have been loaded, in eight bytes for each operation.
@@ -81,9 +93,10 @@ impl Origins {
             if invoked == u32::MAX || completed == u32::MAX {
                 return None;
             }
-            origins
-                .by_id
-                .insert(id, Origin { invoked: Some(invoked.into()), completed: Some(completed.into()) });
+            origins.by_id.insert(
+                id,
+                Origin { invoked: Some(invoked.into()), completed: Some(completed.into()), file: None },
+            );
         }
         Some(origins)
     }
@@ -94,8 +107,7 @@ impl Origins {
     /// If the file is unreadable or damaged.
     pub fn read(pipeline: &Pipeline, id_max: u64) -> Result<Origins, FormatError> {
         let input = &pipeline.input;
-        // A directory has several files, each with its own lines.
-        if matches!(input.detected_format()?, Format::Ordeal | Format::Binary) || input.file().is_dir() {
+        if input.other_files.is_empty() && !has_lines(input)? {
             return Ok(Origins::default());
         }
         let has_initial_writes = pipeline.model.is_key_value()
@@ -110,14 +122,39 @@ impl Origins {
         if self.has_indices { ":index" } else { "line" }
     }
 
-    /// Describes the entries of an operation, as in `:index 700→701`.
+    /// Describes the entries of an operation, as in `:index 700→701` or `line 3 of b.csv`.
     #[must_use]
     pub fn describe(&self, id: u64) -> Option<String> {
-        let Origin { invoked, completed } = self.by_id.get(&id)?;
+        let Origin { invoked, completed, file } = self.by_id.get(&id)?;
         let mut numbers = Vec::from_iter(invoked.iter().chain(completed).map(u64::to_string));
         numbers.dedup();
-        (!numbers.is_empty()).then(|| format!("{} {}", self.unit(), numbers.join("→")))
+        let entries = format!("{} {}", self.unit(), numbers.join("→"));
+        match file {
+            None if numbers.is_empty() => None,
+            None => Some(entries),
+            Some(file) if numbers.is_empty() => Some(format!("in {}", printable(file))),
+            Some(file) => Some(format!("{entries} of {}", printable(file))),
+        }
     }
+}
+
+/// Whether the entries of the first file are read from its lines. A directory has several files, each with its own.
+fn has_lines(input: &Input) -> Result<bool, FormatError> {
+    Ok(!matches!(input.detected_format()?, Format::Ordeal | Format::Binary) && !input.file().is_dir())
+}
+
+/// Returns the files of a history that has several, in the order in which [`Place::InFile`] numbers them.
+fn parts(input: &Input) -> Result<Vec<Part>, FormatError> {
+    let mut parts = Vec::new();
+    if input.other_files.is_empty() {
+        return Ok(parts);
+    }
+    for path in std::iter::once(&input.path).chain(&input.other_files) {
+        let mut part = Input::new(path, input.format);
+        part.columns = input.columns.clone();
+        parts.push(Part { name: path.to_string_lossy().into(), has_lines: has_lines(&part)? });
+    }
+    Ok(parts)
 }
 
 fn scan(
@@ -126,12 +163,18 @@ fn scan(
     has_initial_writes: bool,
     id_max: u64,
 ) -> Result<Origins, FormatError> {
+    let parts = parts(input)?;
     let mut matcher = input.matcher(is_transactional)?;
     let mut found: BTreeMap<u64, (Origin, Option<String>)> = BTreeMap::new();
     let mut numbers = EntryNumbers::default();
     let mut completed = 0;
     while completed <= id_max && matcher.advance().map_err(|error| error.in_file(&input.file()))? {
-        let number = numbers.of_line(&matcher.line);
+        let mut number = numbers.of_line(&matcher.line);
+        let mut part = None;
+        if let Place::InFile { file, line } = matcher.line.place {
+            part = parts.get(file - 1);
+            number = part.is_some_and(|part| part.has_lines).then_some(line as u64);
+        }
         let step = matcher.step().map_err(|error| error.in_file(&input.file()))?;
         let (Step::Invoke(op) | Step::Complete(op, _)) = &step else { continue };
         if op.id > id_max {
@@ -139,6 +182,7 @@ fn scan(
         }
         let (origin, key) = found.entry(op.id).or_default();
         *key = op.key.as_ref().filter(|_| has_initial_writes).map(Form::to_value);
+        origin.file = part.map(|part| Arc::clone(&part.name));
         if let Step::Invoke(_) = step {
             origin.invoked = number;
         } else {

@@ -138,7 +138,8 @@ impl Reader {
             Halt::Parse(error) => error.in_file(&self.path),
             Halt::Impossible(error) => self.impossible(error),
         })?;
-        let history = builder.finish();
+        let mut history = builder.finish();
+        history.notation = self.source.caveats().notation;
         self.notes.extend(history.operations.is_empty().then(|| "the history has no operations".to_owned()));
         let loaded = Loaded { header: self.header(), history, warnings: self.warnings() };
         let entry_numbers = Box::new(self.source.take_entry_numbers());

@@ -4,6 +4,7 @@ use super::error::{ParseError, Place};
 use super::jsonl::Header;
 use super::origins::EntryNumbers;
 use super::record::{FaultNote, Record};
+use crate::display::Notation;
 use crate::history::{HistoryBuilder, HistoryError};
 
 /// The reason why a file could not be loaded into a history.
@@ -68,7 +69,7 @@ impl Record {
 }
 
 /// The ways in which a history in memory differs from its file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct Caveats {
     /// Parts of the file that were left out although they could change the verdict.
     pub(crate) omitted: Vec<String>,
@@ -82,6 +83,8 @@ pub struct Caveats {
     pub(crate) final_times: Vec<u64>,
     /// Where the file has each operation, which the history does not say.
     pub(crate) entry_numbers: Box<EntryNumbers>,
+    /// How the file writes its times and its clients.
+    pub(crate) notation: Notation,
 }
 
 impl Caveats {

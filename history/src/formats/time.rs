@@ -1,7 +1,7 @@
 //! Reads times as other programs write them: as integers, as numbers with a fraction, or in RFC 3339.
 //!
 //! A number has no unit of its own. It gets that of its column, which the user or the column's name can state. Otherwise
-//! a column with fractions has seconds, and any other has nanoseconds. A wrong unit changes what is shown, but no order.
+//! a column with fractions has seconds, and any other has nanoseconds. A wrong unit changes no order, and is never shown.
 //! Digits never pass through a float, which could not hold the nanoseconds of a date.
 
 use jiff::Timestamp;
@@ -10,11 +10,15 @@ use jiff::tz::Offset;
 
 use super::Form;
 use super::error::excerpt;
+use super::time_style::{Shape, TimeStyle, Zone};
 
 const BILLION: u64 = 1_000_000_000;
 
 /// The latest time. Jepsen's formats hold no later one, and Go programs write it for "never".
 const TIME_MAX: u64 = i64::MAX.cast_unsigned();
+
+/// All units, the largest first.
+const UNITS: [Unit; 4] = [Unit::Seconds, Unit::Milliseconds, Unit::Microseconds, Unit::Nanoseconds];
 
 /// The unit of a number, with its length in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,18 +37,43 @@ pub(crate) enum Stamp {
     Number {
         whole: u64,
         billionths: u64,
+        decimals: u8,
     },
     /// A date with its offset from UTC.
     Date {
         time_ns: u64,
+        layout: DateLayout,
     },
     /// A date without an offset, which is taken for UTC.
     LocalDate {
         time_ns: u64,
+        layout: DateLayout,
     },
 }
 
+/// The spelling of a date, which does not affect its time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct DateLayout {
+    has_space: bool,
+    decimals: u8,
+    zone: Zone,
+    offset_seconds: i32,
+}
+
 impl Unit {
+    pub(super) fn of_length(unit_ns: u64) -> Option<Unit> {
+        UNITS.into_iter().find(|unit| *unit as u64 == unit_ns)
+    }
+
+    pub(super) fn symbol(self) -> &'static str {
+        match self {
+            Unit::Nanoseconds => "ns",
+            Unit::Microseconds => "µs",
+            Unit::Milliseconds => "ms",
+            Unit::Seconds => "s",
+        }
+    }
+
     pub(super) fn of_word(word: &str) -> Option<Unit> {
         match word.to_lowercase().as_str() {
             "ns" | "nano" | "nanos" | "nanoseconds" => Some(Unit::Nanoseconds),
@@ -90,7 +119,10 @@ impl Stamp {
         }
         if let Ok(date) = text.parse::<Timestamp>() {
             let time_ns = since_epoch_ns(date, text).filter(|time_ns| *time_ns < TIME_MAX);
-            return Some(time_ns.map_or(Stamp::Missing, |time_ns| Stamp::Date { time_ns }));
+            return Some(
+                time_ns
+                    .map_or(Stamp::Missing, |time_ns| Stamp::Date { time_ns, layout: DateLayout::of(text) }),
+            );
         }
         // A negative number, an infinite one, or one with an exponent.
         if let Ok(number) = text.trim_start_matches('#').parse::<f64>() {
@@ -100,7 +132,10 @@ impl Stamp {
             return Some(Stamp::Missing);
         }
         let date = Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok()?;
-        Some(since_epoch_ns(date, text).map_or(Stamp::Missing, |time_ns| Stamp::LocalDate { time_ns }))
+        Some(
+            since_epoch_ns(date, text)
+                .map_or(Stamp::Missing, |time_ns| Stamp::LocalDate { time_ns, layout: DateLayout::of(text) }),
+        )
     }
 
     /// Completes a sentence about a field that holds no time.
@@ -111,8 +146,7 @@ impl Stamp {
     /// Returns the unit that a fraction suggests: the largest in which the number is still a time.
     pub(super) fn implied_unit(self) -> Option<Unit> {
         let Stamp::Number { billionths: 1.., .. } = self else { return None };
-        let units = [Unit::Seconds, Unit::Milliseconds, Unit::Microseconds, Unit::Nanoseconds];
-        units.into_iter().find(|unit| self.to_ns(Some(*unit)).is_ok())
+        UNITS.into_iter().find(|unit| self.to_ns(Some(*unit)).is_ok())
     }
 
     /// Converts it. Without a `unit`, the first times of the file were whole numbers.
@@ -120,8 +154,8 @@ impl Stamp {
     pub(super) fn to_ns(self, unit: Option<Unit>) -> Result<Option<u64>, String> {
         let (whole, billionths) = match self {
             Stamp::Missing => return Ok(None),
-            Stamp::Date { time_ns } | Stamp::LocalDate { time_ns } => return Ok(Some(time_ns)),
-            Stamp::Number { whole, billionths } => (whole, billionths),
+            Stamp::Date { time_ns, .. } | Stamp::LocalDate { time_ns, .. } => return Ok(Some(time_ns)),
+            Stamp::Number { whole, billionths, .. } => (whole, billionths),
         };
         let unit_ns = match unit {
             Some(unit) => unit as u64,
@@ -135,8 +169,24 @@ impl Stamp {
         Ok(Some(time_ns))
     }
 
+    /// Returns the way in which it is written, given the units that its column states and that its fractions suggest.
+    #[inline]
+    pub(super) fn style(self, stated: Option<Unit>, implied: Option<Unit>) -> Option<TimeStyle> {
+        match self {
+            Stamp::Missing => None,
+            Stamp::Number { decimals, .. } => {
+                Some(TimeStyle { shape: Shape::of_numbers(stated, implied), decimals })
+            }
+            Stamp::Date { layout, .. } | Stamp::LocalDate { layout, .. } => {
+                let DateLayout { has_space, decimals, zone, offset_seconds } = layout;
+                let separator = if has_space { ' ' } else { 'T' };
+                Some(TimeStyle { shape: Shape::Date { separator, zone, offset_seconds }, decimals })
+            }
+        }
+    }
+
     fn of_whole(whole: u64) -> Stamp {
-        if whole >= TIME_MAX { Stamp::Missing } else { Stamp::Number { whole, billionths: 0 } }
+        if whole >= TIME_MAX { Stamp::Missing } else { Stamp::Number { whole, billionths: 0, decimals: 0 } }
     }
 
     /// Parses `12` or `12.5`. Digits beyond the ninth decimal place are dropped, which can only make times equal.
@@ -151,7 +201,33 @@ impl Stamp {
         };
         let digits = fraction.bytes().chain(std::iter::repeat(b'0')).take(9);
         let billionths = digits.fold(0, |number, digit| number * 10 + u64::from(digit - b'0'));
-        Some(Stamp::Number { whole, billionths })
+        Some(Stamp::Number { whole, billionths, decimals: u8::try_from(fraction.len()).unwrap_or(u8::MAX) })
+    }
+}
+
+impl DateLayout {
+    /// Examines a valid date.
+    fn of(text: &str) -> DateLayout {
+        let (day, clock) = text.split_once(['T', 't', ' ']).unwrap_or((text, ""));
+        let (clock, ending) = clock.split_at(clock.find(['Z', 'z', '+', '-', '[']).unwrap_or(clock.len()));
+        let decimals = clock.split_once(['.', ',']).map_or(0, |(_, digits)| digits.len());
+        let zone = match ending.bytes().next() {
+            Some(b'Z' | b'z') => Zone::Utc,
+            Some(b'+' | b'-') => Zone::Offset,
+            _ => Zone::Local,
+        };
+        // The offset is `+01`, `+0100` or `+01:00`, and the name of a time zone may follow it.
+        let digits = ending.bytes().take_while(|byte| *byte != b'[').filter(u8::is_ascii_digit);
+        let mut offset_seconds = 0;
+        for (digit, seconds) in digits.zip([36_000, 3_600, 600, 60]) {
+            offset_seconds += i32::from(digit - b'0') * seconds;
+        }
+        DateLayout {
+            has_space: text[day.len()..].starts_with(' '),
+            decimals: u8::try_from(decimals).unwrap_or(u8::MAX),
+            zone,
+            offset_seconds: if ending.starts_with('-') { -offset_seconds } else { offset_seconds },
+        }
     }
 }
 

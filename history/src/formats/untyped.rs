@@ -11,7 +11,7 @@ use super::jepsen::Lines;
 use super::jepsen::line::{Function, Kind, Line, is_nemesis};
 use super::jepsen::operations::Op;
 use super::{Form, Format, FormatError, Input, JsonValue};
-use crate::display::Status;
+use crate::display::{Notation, Status};
 use crate::operation::{Answer, Call, Operation, Outcome};
 
 /// The operations of a history, in the order of their invocations.
@@ -63,6 +63,8 @@ pub struct UntypedOperation {
     pub node: Option<String>,
     /// Whether the history marks it as final, as it does the reads after the last fault.
     pub is_final: bool,
+    /// How to write its times and its client.
+    pub notation: Notation,
 }
 
 /// The evidence on whether the values of a history are `[key value]`.
@@ -212,6 +214,7 @@ fn of_entries(op: &Op, line: &Line) -> UntypedOperation {
         fields: other_fields(op, line),
         node: op.node().map(String::from),
         is_final: op.final_mark == Some(true),
+        notation: op.notation.clone(),
     }
 }
 
@@ -289,6 +292,7 @@ fn of_typed(operation: &Operation, final_times: &[u64]) -> UntypedOperation {
         fields: Vec::new(),
         node: operation.node.as_deref().map(str::to_owned),
         is_final: final_times.binary_search(&operation.invoked_ns).is_ok(),
+        notation: Notation::default(),
     }
 }
 

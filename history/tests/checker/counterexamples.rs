@@ -64,7 +64,7 @@ impl Builder {
     /// Asserts that the history is invalid, with a core of at most `max_len` operations that brute force
     /// confirms.
     fn core(self, max_len: usize) -> (Certificate, Frontier) {
-        let history = History { operations: self.operations };
+        let history = History::new(self.operations);
         let report = check(&history, &Budget::default(), &|_| {});
         assert_eq!(report.verdict, Verdict::Invalid);
         let certificate = report.keys[0].certificate.clone();

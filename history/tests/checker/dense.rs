@@ -64,7 +64,7 @@ fn dense(count: usize, clients: u32, timeout_percent: u32, seed: u64) -> History
             }
         };
     }
-    History { operations }
+    History::new(operations)
 }
 
 /// Checks with ample time, and asserts that few steps were needed.

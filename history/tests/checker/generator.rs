@@ -99,7 +99,7 @@ pub fn valid(config: &Config, seed: u64) -> History {
     let mut operations: Vec<Operation> = drafts.into_iter().map(|draft| draft.operation).collect();
     operations.sort_by_key(|operation| operation.invoked_ns);
     (0..).zip(&mut operations).for_each(|(id, operation)| operation.id = OpId(id));
-    History { operations }
+    History::new(operations)
 }
 
 /// Fills in the results by executing the operations in order.

@@ -29,7 +29,7 @@ fn check_script(script: &[&str]) -> Guarantees {
             node: None,
         }
     });
-    let history = History { operations: operations.collect() };
+    let history = History::new(operations.collect());
     let report = check(&history, &Budget::default(), &|_| {});
     check_guarantees(&history, &report)
 }

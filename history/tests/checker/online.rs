@@ -39,7 +39,7 @@ fn prefix(events: &[Event], history: &History) -> History {
             }
         }
     }
-    History { operations }
+    History::new(operations)
 }
 
 fn is_valid(history: &History) -> bool {

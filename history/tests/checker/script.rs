@@ -22,7 +22,7 @@ pub fn history(script: &str) -> History {
     let mut operations: Vec<Operation> = lines.map(operation).collect();
     operations.sort_by_key(|operation| operation.invoked_ns);
     (0..).zip(&mut operations).for_each(|(id, operation)| operation.id = OpId(id));
-    History { operations }
+    History::new(operations)
 }
 
 fn operation(line: &str) -> Operation {

@@ -19,7 +19,7 @@ use ordeal_history::{
 pub fn history(script: &str) -> History {
     let lines = script.lines().map(str::trim).filter(|line| !line.is_empty());
     let operations = (0..).zip(lines).map(|(id, line)| operation(OpId(id), line)).collect();
-    History { operations }
+    History::new(operations)
 }
 
 fn operation(id: OpId, line: &str) -> Operation {

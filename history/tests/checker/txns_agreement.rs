@@ -107,7 +107,7 @@ impl Simulation {
                 }
             };
         }
-        History { operations: self.history }
+        History::new(self.history)
     }
 
     fn call(&mut self, client: u32) -> usize {

@@ -6,6 +6,7 @@ mod corpus;
 mod damage;
 mod files;
 mod mutations;
+mod notation;
 mod orders;
 mod recorded;
 mod round_trips;

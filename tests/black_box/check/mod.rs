@@ -5,6 +5,7 @@ mod imports;
 mod isolation;
 mod limits;
 mod misread;
+mod notation;
 mod own_models;
 mod peer_results;
 mod tables;

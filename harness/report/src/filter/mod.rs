@@ -57,7 +57,11 @@ enum Condition {
     Error(String),
     Reason(String),
     Fault(String),
-    Client(RangeInclusive<i128>),
+    /// The text as a name, and as numbers if it can be read so.
+    Client {
+        name: String,
+        numbers: Option<RangeInclusive<i128>>,
+    },
     Id(RangeInclusive<i128>),
     Index(RangeInclusive<i128>),
     Time(RangeInclusive<i128>),
@@ -69,9 +73,16 @@ type Test<'a> = Box<dyn Fn(&TableRow) -> bool + 'a>;
 impl Filter {
     /// Applies the filter to a history.
     pub fn select(&self, entries: &[&dyn Entry], context: &Context) -> Result<Selection, FilterError> {
-        let table = Table::new(entries, entries, &context.names);
+        let table = Table::new(entries, entries, context);
         if self.has_plain_times && !table.is_logical {
             return Err(FilterError("a time needs its unit, as in 10s or 500ms".to_owned()));
+        }
+        for condition in self.terms.iter().flat_map(|term| &term.conditions) {
+            if let Condition::Client { name, numbers: None } = condition
+                && table.clients.is_empty()
+            {
+                return Err(FilterError(format!("`client:{name}`: expected a client, such as c7")));
+            }
         }
         let mut rows = Vec::from_iter(&table.rows);
         let mut searches_values = false;
@@ -101,7 +112,8 @@ impl Condition {
     fn resolve(&self, table: &Table) -> Condition {
         let Condition::Word(word) = self else { return self.clone() };
         let number = |prefix| word.strip_prefix(prefix).and_then(parse::integer);
-        let is_client = |client: &i128| table.rows.iter().any(|row| i128::from(row.client) == *client);
+        let is_client =
+            |client: &i128| table.rows.iter().any(|row| client_number(table, row) == Some(*client));
         if let Some(id) = number('#') {
             Condition::Id(id..=id)
         } else if let Some(status) = parse::outcome(word) {
@@ -113,7 +125,10 @@ impl Condition {
         } else if table.keys.find(word).is_some() {
             Condition::Key(word.clone())
         } else if let Some(client) = number('c').filter(is_client) {
-            Condition::Client(client..=client)
+            Condition::Client { name: word.clone(), numbers: Some(client..=client) }
+        } else if parse::integer(word).is_none() && table.clients.values().any(|client| client.name == *word)
+        {
+            Condition::Client { name: word.clone(), numbers: None }
         } else {
             Condition::Text(word.to_lowercase())
         }
@@ -151,10 +166,15 @@ impl Condition {
                 let faults = Vec::from_iter(context.bands.iter().filter(is_named));
                 Box::new(move |row| faults.iter().any(|band| band.overlaps(row.invoked_ns, row.returned_ns)))
             }
-            Condition::Client(range) => Box::new(move |row| range.contains(&row.client.into())),
+            Condition::Client { name, numbers } => Box::new(move |row| {
+                let has_name = table.clients.get(&row.client).is_some_and(|client| client.name == name);
+                let number = client_number(table, row);
+                has_name
+                    || numbers.as_ref().zip(number).is_some_and(|(range, number)| range.contains(&number))
+            }),
             Condition::Id(range) => Box::new(move |row| range.contains(&row.id.into())),
             Condition::Index(range) => Box::new(move |row| {
-                let origin = context.origins.by_id.get(&row.id).copied().unwrap_or_default();
+                let origin = context.origins.by_id.get(&row.id).cloned().unwrap_or_default();
                 origin.invoked.iter().chain(&origin.completed).any(|&number| range.contains(&number.into()))
             }),
             Condition::Time(range) => Box::new(move |row| {
@@ -165,5 +185,13 @@ impl Condition {
                 row.returned_ns.is_some_and(|ns| range.contains(&ns.saturating_sub(row.invoked_ns).into()))
             }),
         }
+    }
+}
+
+/// Returns the number of a client. Where the file names the clients, only a name that is a number counts.
+fn client_number(table: &Table, row: &TableRow) -> Option<i128> {
+    match table.clients.get(&row.client) {
+        Some(client) => parse::integer(&client.name),
+        None => Some(row.client.into()),
     }
 }

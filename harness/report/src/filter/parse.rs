@@ -71,7 +71,7 @@ impl Filter {
             "reason" => Condition::Reason(text),
             "fault" if text == "any" && !is_quoted => Condition::Fault(String::new()),
             "fault" => Condition::Fault(text.to_lowercase()),
-            "client" => Condition::Client(numbers("c").ok_or_else(|| expected("a client, such as c7"))?),
+            "client" => Condition::Client { numbers: numbers("c"), name: text },
             "id" => Condition::Id(numbers("#").ok_or_else(|| expected("a number, such as 57 or 50..60"))?),
             "index" => {
                 Condition::Index(numbers("").ok_or_else(|| expected("a number, such as 57 or 50..60"))?)

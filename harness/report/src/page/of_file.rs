@@ -3,7 +3,7 @@
 
 use maud::Html;
 use ordeal_history::check::{Analysis, Checked, Pipeline};
-use ordeal_history::display::{Row, Status, Timeline};
+use ordeal_history::display::{Notation, Row, Status, Timeline};
 use ordeal_history::formats::{FaultNote, Origins};
 use ordeal_history::{Counts, Report, Verdict};
 use ordeal_plan::seconds;
@@ -30,7 +30,8 @@ pub fn file_page(name: &str, pipeline: &Pipeline, checked: &Checked) -> anyhow::
         return Ok(key_value_page(name, checked, report, origins));
     }
     let file = FileListing::read(pipeline, &checked.analysis.counterexample)?;
-    Ok(model_page(name, &checked.analysis, file.operations.entries(), &file.faults, origins))
+    let context = file_context(&file.faults, origins, &file.notation);
+    Ok(model_page(name, &checked.analysis, file.operations.entries(), context))
 }
 
 /// Returns the page of a history file that its model refused with `error`.
@@ -41,7 +42,12 @@ pub fn unchecked_page(name: &str, pipeline: &Pipeline, error: &str) -> anyhow::R
     analysis.warnings.push(error.to_owned());
     analysis.counts = count_outcomes(&timeline.rows);
     let origins = Origins::read(pipeline, u64::MAX).unwrap_or_default();
-    Ok(model_page(name, &analysis, entries(&timeline.rows), &timeline.faults, origins))
+    let context = file_context(&timeline.faults, origins, &timeline.notation);
+    Ok(model_page(name, &analysis, entries(&timeline.rows), context))
+}
+
+fn file_context(faults: &[FaultNote], origins: Origins, notation: &Notation) -> Context {
+    Context { bands: Band::of_notes(faults), origins, notation: notation.clone(), ..Context::default() }
 }
 
 /// Counts the operations of a history that no checker has counted.
@@ -68,7 +74,7 @@ fn key_value_page(name: &str, checked: &Checked, report: &Report, origins: Origi
         _ => full_stop(&analysis.sentence),
     };
     let summary = file_summary(name, report.counts, report.elapsed_ms);
-    let context = Context { bands: Band::of_notes(faults), origins, ..Context::default() };
+    let context = file_context(faults, origins, &history.notation);
     let timeline_data = TimelineData { context, ..key_value_timeline(history, report, &anomalies) };
     let guarantees = guarantees(history, report, &anomalies, report.anomalies.len());
     let explorer = Explorer {
@@ -81,13 +87,7 @@ fn key_value_page(name: &str, checked: &Checked, report: &Report, origins: Origi
 }
 
 /// Returns the page of a file of any other model or promise. It has no table of weaker guarantees.
-fn model_page(
-    name: &str,
-    analysis: &Analysis,
-    entries: Vec<&dyn Entry>,
-    notes: &[FaultNote],
-    origins: Origins,
-) -> String {
+fn model_page(name: &str, analysis: &Analysis, entries: Vec<&dyn Entry>, context: Context) -> String {
     let isolation = analysis.isolation.as_ref();
     let verdict = run_verdict(analysis.verdict, analysis.counts.known());
     let mut heading = Heading::new(verdict, true, isolation.is_some(), &full_stop(&analysis.sentence));
@@ -99,7 +99,7 @@ fn model_page(
     let timeline_data = TimelineData {
         entries,
         counterexamples: Vec::from_iter(Counterexample::of_analysis(analysis)),
-        context: Context { bands: Band::of_notes(notes), origins, ..Context::default() },
+        context,
         ..TimelineData::default()
     };
     let explorer = Explorer { warnings: Warnings::of_file(&analysis.warnings), ..Explorer::default() };

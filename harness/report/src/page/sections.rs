@@ -91,7 +91,7 @@ pub(super) fn guarantees(
         h2 { "Consistency guarantees" }
         (markup::table(&["guarantee", "verdict", "example"], rows))
         // The first line of the description would repeat the table.
-        @for line in describe_guarantees(&guarantees).iter().skip(1) {
+        @for line in describe_guarantees(&guarantees, &history.notation).iter().skip(1) {
             (markup::note(&full_stop(line)))
         }
         @if let Some(worst) = &guarantees.staleness.worst {

@@ -31,14 +31,14 @@ function showStatus() {
 function showExamples() {
   const { data, ops, id, total, length } = state.history;
   const middle = Math.floor(total / 2);
-  const slow = state.history.span(ops.took[state.history.byLatency()[Math.floor(total * 0.9)]] ?? 0);
+  const slow = state.history.spanInFilter(ops.took[state.history.byLatency()[Math.floor(total * 0.9)]] ?? 0);
   /** @type {[string, string[]][]} */
   const fields = [
     ["f", data.functions.map(quoted)],
     ["outcome", ["ok", "fail", "unknown"]],
     ["node", data.nodes.filter((node) => node.label !== "").map((node) => quoted(node.label)).sort()],
     ["key", data.keys.slice(0, 2).filter(Boolean).map(quoted)],
-    ["client", [`c${ops.client[0] ?? 0}`]],
+    ["client", [state.history.clientName(0)].filter(Boolean).map(quoted)],
     ["time", [state.history.interval(length / 4, length / 2)]],
     ["latency", [`>${slow.replace(/-| steps?| /g, "")}`]],
     ["fault", ["any", ...new Set(state.history.faults.map((band) => quoted(band.kind)))]],

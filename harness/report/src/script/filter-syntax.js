@@ -87,7 +87,7 @@ function condition(field, { text, isQuoted }) {
       if (!OUTCOME_WORDS.has(text)) throw new FilterError(`outcome:${text}: expected ok, fail or unknown`);
       return { field, text };
     case "client":
-      return ranged(numbers("c"), "a client, such as c7");
+      return { field, text, range: numbers("c") };
     case "id": case "index":
       return ranged(numbers(field === "id" ? "#" : ""), "a number, such as 57 or 50..60");
     case "time":

@@ -29,6 +29,8 @@ export function select(history, query) {
   if (!history.data.isLogical && conditions.some((each) => each.isPlain)) {
     throw new FilterError("a time needs its unit, as in 10s or 500ms");
   }
+  const name = conditions.find((each) => each.field === "client" && !each.range);
+  if (name && Object.keys(history.data.clients).length === 0) throw new FilterError(`client:${name.text}: expected a client, such as c7`);
   const matches = new Uint8Array(history.total).fill(1);
   for (const term of terms) {
     const passes = term.conditions.map((each) => test(history, each)).reduce((one, other) => (op) => one(op) || other(op));
@@ -70,7 +72,10 @@ function resolve({ data }, condition) {
   if (data.functions.includes(text)) return { field: "f", text };
   if (data.nodes.some((node) => node.names.includes(text))) return { field: "node", text };
   if (data.keys.includes(text)) return { field: "key", text };
-  if (range && text[0] === "c" && data.ops.client.includes(Number(number))) return { field: "client", text, range };
+  if (range && text[0] === "c" && data.ops.client.some((client) => clientNumber(data, client) === Number(number))) {
+    return { field: "client", text, range };
+  }
+  if (integer(text) === undefined && Object.values(data.clients).some((client) => client.name === text)) return { field: "client", text };
   return { field: "value", text: text.toLowerCase() };
 }
 
@@ -93,7 +98,8 @@ function test(history, condition) {
     case "f": return equal(ops.call, data.functions.indexOf(text));
     case "reason": return equal(ops.reason, data.reasons.indexOf(text));
     case "outcome": return equal(ops.status, OUTCOME_WORDS.get(text) ?? -1);
-    case "client": return (op) => isInRange(ops.client[op]);
+    case "client":
+      return (op) => data.clients[ops.client[op]]?.name === text || (!!condition.range && isInRange(clientNumber(data, ops.client[op])));
     case "id": return (op) => isInRange(history.id[op]);
     case "index": return (op) => isInRange(ops.invocation[op]) || isInRange(ops.completion[op]);
     case "latency": return (op) => isInRange(ops.took[op]);
@@ -127,6 +133,15 @@ function test(history, condition) {
       return (op) => found[ops.argument[op]] || found[ops.result[op]] || found[ops.error[op]];
     }
   }
+}
+
+/**
+ * Returns the number of a client, or NaN. Where the file names the clients, only a name that is a number counts.
+ * @param {History["data"]} data
+ * @param {number} client
+ */
+function clientNumber({ clients }, client) {
+  return client in clients ? Number(integer(clients[client].name) ?? NaN) : client;
 }
 
 /**

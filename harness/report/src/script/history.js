@@ -21,6 +21,12 @@
  * @property {number[]} weight How many operations it stands for. Empty unless the page has only a sample.
  * @property {number[]} invocation This and the next are its place in an imported file. Empty for other histories.
  * @property {number[]} completion
+ * @property {number[]} file An index into `files`. Empty unless the history has several.
+ */
+/**
+ * The way in which a file writes its times. `formats/time_style.rs` formats them in the same way.
+ * @typedef {{ shape: "number", unitNs: number, unit: string | null, decimals: number }
+ *   | { shape: "date", separator: string, zone: "local" | "utc" | "offset", offsetSeconds: number, decimals: number }} TimeStyle
  */
 /** @typedef {{ key: number[], kind: number[], value: number[], size: number[] }} Accesses */
 /** @typedef {{ index: number, kind: string, name: string, color: string, isFault: boolean, from: number, until: number | null }} Band */
@@ -29,7 +35,11 @@
  * @property {string} base The time of the first invocation.
  * @property {number} count The number of operations before sampling.
  * @property {boolean} isLogical Whether times count steps.
+ * @property {TimeStyle | null} timeStyle Null for Ordeal's own.
+ * @property {number} resolutionNs The step of the clock.
+ * @property {Record<number, { label: string, name: string }>} clients Those that a file names, by their numbers.
  * @property {string} originUnit
+ * @property {string[]} files
  * @property {Columns} ops
  * @property {Accesses} accesses
  * @property {string[]} functions
@@ -158,13 +168,29 @@ export class History {
     return this.data.nodes[this.ops.node[op]].label;
   }
 
+  /** @param {number} op */
+  client(op) {
+    const number = this.ops.client[op];
+    return this.data.clients[number]?.label ?? `c${number}`;
+  }
+
   /**
-   * Says where an imported file has it, as in `:index 700→701`.
+   * Returns its client as a filter names it, which is empty if the file has no name for it.
+   * @param {number} op
+   */
+  clientName(op) {
+    const number = this.ops.client[op] ?? 0;
+    return this.data.clients[number]?.name ?? `c${number}`;
+  }
+
+  /**
+   * Says where an imported file has it, as in `:index 700→701` or `line 3 of b.csv`.
    * @param {number} op
    */
   origin(op) {
     const numbers = [...new Set([this.ops.invocation[op], this.ops.completion[op]])].filter((number) => number >= 0);
-    return numbers.length > 0 ? `${this.data.originUnit} ${numbers.join("→")}` : "";
+    const entries = numbers.length > 0 ? `${this.data.originUnit} ${numbers.join("→")}` : "";
+    return [entries, this.data.files[this.ops.file[op]]].filter(Boolean).join(" of ");
   }
 
   /** @param {number} op */
@@ -185,6 +211,17 @@ export class History {
    * @param {number} ns
    */
   span(ns) {
+    const style = this.data.timeStyle;
+    if (style?.shape !== "number") return this.spanInFilter(ns);
+    const text = inUnits(BigInt(Math.floor(ns)), style.unitNs, 0);
+    return `${text} ${style.unit ?? (text === "1" ? "time unit" : "time units")}`;
+  }
+
+  /**
+   * Formats a duration in the units that a filter knows.
+   * @param {number} ns
+   */
+  spanInFilter(ns) {
     if (this.data.isLogical) return `${Math.floor(ns)} ${Math.floor(ns) === 1 ? "step" : "steps"}`;
     if (ns < 1e3) return `${Math.floor(ns)} ns`;
     if (ns < 1e6) return `${Math.floor(ns / 1e3)} µs`;
@@ -193,10 +230,22 @@ export class History {
   }
 
   /**
-   * Formats a time as the history has it.
+   * Formats a time as the history has it. A file's own style overrides `digits`.
    * @param {number} ns
    */
   moment(ns, digits = 3) {
+    const style = this.data.timeStyle;
+    if (!style) return this.momentInFilter(ns, digits);
+    const exact = BigInt(this.data.base) + BigInt(Math.floor(ns));
+    return exact < 0n ? "" : inStyle(exact - (exact % BigInt(this.data.resolutionNs)), style);
+  }
+
+  /**
+   * Formats a time in the units that a filter knows.
+   * @param {number} ns
+   * @param {number} digits
+   */
+  momentInFilter(ns, digits) {
     const exact = BigInt(this.data.base) + BigInt(Math.floor(ns));
     if (exact < 0n) return "";
     if (this.data.isLogical) return String(exact);
@@ -237,7 +286,7 @@ export class History {
   interval(from, until) {
     const digits = Math.min(9, Math.max(0, 12 - Math.floor(Math.log10(until - from))));
     const unit = this.data.isLogical ? 1 : 10 ** (9 - digits);
-    return `${this.moment(from, digits)}..${this.moment(until + unit - 1, digits)}`.replaceAll(" ", "");
+    return `${this.momentInFilter(from, digits)}..${this.momentInFilter(until + unit - 1, digits)}`.replaceAll(" ", "");
   }
 
   /**
@@ -248,8 +297,10 @@ export class History {
    */
   ticks(from, until, pixels) {
     // Unix times have long labels. Others may stand closer on a narrow axis, so that it has more than one.
-    const distance = this.base > 1e15 ? 200 : Math.min(120, Math.max(pixels / 4, 8 * this.moment(until, 4).length));
-    const step = Math.max(1, roundUp((until - from) / Math.max(2, pixels / distance)));
+    const width = 8 * this.moment(until, 4).length;
+    let distance = this.base > 1e15 ? 200 : Math.min(120, Math.max(pixels / 4, width));
+    if (this.data.timeStyle) distance = Math.max(distance, width);
+    const step = Math.max(this.data.resolutionNs, roundUp((until - from) / Math.max(2, pixels / distance)));
     const digits = Math.min(9, Math.max(0, 9 - Math.floor(Math.log10(step))));
     const offset = Number(BigInt(this.data.base) % BigInt(step));
     const ticks = [];
@@ -267,4 +318,30 @@ export class History {
 export function roundUp(number) {
   const power = 10 ** Math.floor(Math.log10(number));
   return ([1, 2, 5].find((factor) => factor * power >= number) ?? 10) * power;
+}
+
+/**
+ * @param {bigint} ns
+ * @param {TimeStyle} style
+ */
+function inStyle(ns, style) {
+  if (style.shape === "number") return [inUnits(ns, style.unitNs, style.decimals), style.unit].filter(Boolean).join(" ");
+  const { separator, zone, offsetSeconds, decimals } = style;
+  const date = new Date((Number(ns / 1_000_000_000n) + offsetSeconds) * 1e3).toISOString().slice(0, 19);
+  const fraction = inUnits(ns % 1_000_000_000n, 1e9, decimals).slice(1);
+  const offset = (offsetSeconds < 0 ? "-" : "+") + new Date(Math.abs(offsetSeconds) * 1e3).toISOString().slice(11, 16);
+  return date.replace("T", separator) + fraction + { local: "", utc: "Z", offset }[zone];
+}
+
+/**
+ * Formats a number of units, with at least so many decimal places.
+ * @param {bigint} ns
+ * @param {number} unitNs A power of ten.
+ * @param {number} decimals
+ */
+function inUnits(ns, unitNs, decimals) {
+  const unit = BigInt(unitNs);
+  const all = String(unit + (ns % unit)).slice(1);
+  const digits = all.slice(0, decimals) + all.slice(decimals).replace(/0+$/, "");
+  return `${ns / unit}${digits && "."}${digits}`;
 }

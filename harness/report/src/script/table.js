@@ -46,7 +46,7 @@ function columnsOf(history) {
     ops.invocation.length > 0 && { name: "in the file", text: (op) => history.origin(op), rank: () => (op) => ops.completion[op] },
     { name: "invoked", text: (op) => history.moment(history.at[op], 6), rank: () => (op) => op },
     { name: "latency", text: took, rank: () => (op) => (ops.took[op] < 0 ? Number.MAX_VALUE : ops.took[op]) },
-    { name: "client", text: (op) => `c${ops.client[op]}`, rank: () => (op) => ops.client[op] },
+    { name: "client", text: (op) => history.client(op), rank: () => (op) => ops.client[op] },
     nodes.some(Boolean) && { name: "node", text: (op) => history.node(op), rank: () => alphabetical(nodes, (op) => ops.node[op]) },
     data.keys.some(Boolean) && { name: "key", text: (op) => history.keyText(op), rank: () => alphabetical(data.keys, firstKey) },
     { name: "call", text: (op) => history.call(op), rank: () => alphabetical(data.functions, (op) => ops.call[op]) },

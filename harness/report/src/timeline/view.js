@@ -55,7 +55,7 @@ function laneName({ name, ops }) {
   const last = Math.max(0, firstAfter(ops, layout.until) - 1);
   const before = Math.max(0, firstAfter(ops, layout.from) - 1);
   const first = end[ops[before]] < layout.from ? Math.min(before + 1, last) : before;
-  return [...new Set([first, last].map((place) => `c${columns.client[ops[place]]}`))].join("…");
+  return [...new Set([first, last].map((place) => history.client(ops[place])))].join("…");
 }
 
 // Only the kinds of fault that are in view get a row.

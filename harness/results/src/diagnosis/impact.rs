@@ -239,7 +239,7 @@ impl Impact {
         } else if *kind == DIVERGENT {
             let reads: Vec<&Operation> =
                 operations.iter().take(2).filter_map(|&id| history.operation(OpId(id))).collect();
-            impact.observations = final_reads(&reads);
+            impact.observations = final_reads(&reads, &history.notation);
             // The replicas may have parted at any time since the key was first used.
             let first = history.operations.iter().find(|it| reads.iter().any(|read| read.key == it.key));
             impact.window_ns.0 = first.map_or(impact.window_ns.0, |it| it.invoked_ns);
@@ -315,7 +315,7 @@ mod tests {
                 node,
             });
         }
-        (History { operations }, final_from_ns)
+        (History::new(operations), final_from_ns)
     }
 
     fn examine(steps: &str) -> Impact {

@@ -3,7 +3,7 @@
 //! A read is counted as showing or missing the write only if its value proves that. So a write is followed only if
 //! its value is unique, and an appended element only if it ends with a separator.
 
-use ordeal_history::display::{Excerpts, call_name, moment};
+use ordeal_history::display::{Excerpts, Notation, call_name};
 use ordeal_history::models::{OpResult, TxnOp};
 use ordeal_history::{Answer, Call, History, Operation};
 use rustc_hash::FxHashMap;
@@ -28,6 +28,7 @@ pub(super) struct Access<'a> {
 
 /// The reads of one write.
 pub(super) struct Trace<'a> {
+    notation: &'a Notation,
     pub(super) write: Access<'a>,
     /// The last read that showed it and returned before the first miss began.
     pub(super) last_seen: Option<Access<'a>>,
@@ -88,7 +89,7 @@ impl<'a> Trace<'a> {
             let from_ns = update.operation.invoked_ns.min(final_from_ns);
             let recent = related().filter(|it| end_ns(it) >= from_ns);
             let reads = Vec::from_iter(recent.flat_map(reads).filter(is_same_key));
-            Trace::through(update, miss, &updates, &reads, seen_ns, final_from_ns)
+            Trace::through(update, miss, &updates, &reads, seen_ns, final_from_ns, &history.notation)
         })
     }
 
@@ -99,6 +100,7 @@ impl<'a> Trace<'a> {
         reads: &[Access<'a>],
         seen_ns: Option<u64>,
         final_from_ns: u64,
+        notation: &'a Notation,
     ) -> Option<Trace<'a>> {
         let is_delimited = !write.is_append || !write.value?.ends_with(char::is_alphanumeric);
         let is_unique =
@@ -145,6 +147,7 @@ impl<'a> Trace<'a> {
         looks.extend(reads.iter().copied().filter(misses).map(|read| read.look(false)));
         let acknowledged = later.iter().filter(|append| append.operation.answered_ns().is_some());
         Some(Trace {
+            notation,
             write,
             last_seen: before.copied().max_by_key(Access::end_ns),
             first_miss,
@@ -215,10 +218,12 @@ impl<'a> Trace<'a> {
     /// Describes the write and the first miss in time order, with the ids and times of [`Trace::observations`].
     pub(super) fn sentence(&self) -> String {
         let (write, miss) = (self.write.operation, self.first_miss.operation);
-        let at = |operation| moment(end_ns(operation));
+        let at = |operation| self.notation.moment(end_ns(operation));
         let name = |it: &Operation| format!("{} {}{}", call_name(&it.call), it.id, on_node(it));
         let effect = match self.witness() {
-            None => format!("had been acknowledged to {} at {}", write.client, at(write)),
+            None => {
+                format!("had been acknowledged to {} at {}", self.notation.client(write.client), at(write))
+            }
             Some(read) => {
                 let state = if write.answer().is_some() { "not yet" } else { "never" };
                 format!("was {state} acknowledged, but {} saw it at {}", name(read), at(read))
@@ -242,17 +247,17 @@ impl<'a> Trace<'a> {
                 (true, false) => format!("lacks {element}"),
                 (false, _) => format!("found {}", self.shown(read.value)),
             };
-            observation(role, read.operation, read.end_ns(), &result)
+            observation(role, read.operation, read.end_ns(), &result, self.notation)
         };
         let (written_ns, note) = match write.answered_ns() {
             None => (write.invoked_ns, ", never acknowledged".to_owned()),
             Some(ns) if self.last_seen.is_some_and(|read| read.end_ns() < ns) => {
-                (write.invoked_ns, format!(", acknowledged at {}", moment(ns)))
+                (write.invoked_ns, format!(", acknowledged at {}", self.notation.moment(ns)))
             }
             Some(ns) => (ns, String::new()),
         };
         let detail = format!("{element} to {}{note}", self.write.key);
-        let mut all = vec![observation("written", write, written_ns, &detail)];
+        let mut all = vec![observation("written", write, written_ns, &detail, self.notation)];
         all.extend(self.last_seen.iter().map(|read| describe("last seen", read)));
         all.push(describe("first missed", &self.first_miss));
         all.extend(self.seen_again.iter().map(|read| describe("seen again", read)));
@@ -302,11 +307,11 @@ pub(super) fn affected(operations: &[&Operation]) -> Subject {
 }
 
 /// Describes the values that some final reads found, in time order.
-pub(super) fn final_reads(operations: &[&Operation]) -> Vec<Observation> {
+pub(super) fn final_reads(operations: &[&Operation], notation: &Notation) -> Vec<Observation> {
     let others = || operations.iter().copied().flat_map(reads);
     let mut all = Vec::from_iter(operations.iter().map(|read| {
         let values = Vec::from_iter(reads(read).iter().map(|read| shown(read.value, others())));
-        observation("final read", read, end_ns(read), &format!("found {}", values.join(", ")))
+        observation("final read", read, end_ns(read), &format!("found {}", values.join(", ")), notation)
     }));
     all.sort_by_key(|it| it.at_ns);
     all
@@ -316,9 +321,16 @@ pub(super) fn end_ns(operation: &Operation) -> u64 {
     operation.answered_ns().unwrap_or(operation.invoked_ns)
 }
 
-fn observation(role: &str, operation: &Operation, at_ns: u64, result: &str) -> Observation {
+fn observation(
+    role: &str,
+    operation: &Operation,
+    at_ns: u64,
+    result: &str,
+    notation: &Notation,
+) -> Observation {
     let (Operation { id, client, call, .. }, node) = (operation, on_node(operation));
-    let text = format!("{} {id} by {client}{node} at {}: {result}", call_name(call), moment(at_ns));
+    let client = notation.client(*client);
+    let text = format!("{} {id} by {client}{node} at {}: {result}", call_name(call), notation.moment(at_ns));
     Observation { role: role.to_owned(), operation: id.0, at_ns, text }
 }
 

@@ -183,7 +183,7 @@ mod tests {
             anomalies: (1..=5).map(|op| broken(AnomalyKind::StaleRead, op)).collect(),
             elapsed_ms: 0,
         };
-        let history = History { operations: operations.clone() };
+        let history = History::new(operations.clone());
         let order = |report: &Report| -> Vec<u64> {
             anomalies(report, &history, &spans).iter().map(|record| record.operations[0]).collect()
         };

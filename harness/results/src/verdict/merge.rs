@@ -4,6 +4,7 @@
 //! in memory.
 
 use ordeal_history::check::Analysis;
+use ordeal_history::display::Notation;
 use ordeal_history::{Certificate, Guarantees, History, Operation, Report, Tally};
 
 use super::availability::RequestLog;
@@ -20,6 +21,8 @@ pub struct PartialCheck {
     reports: Vec<Report>,
     /// The operations that anomalies name.
     named: Vec<Operation>,
+    /// That of the history, which all parts share.
+    notation: Notation,
     /// The counterexamples of each part's first anomalies.
     failing: Vec<Failing>,
     tally: Tally,
@@ -45,6 +48,8 @@ pub struct MergedCheck {
     pub guarantees: Guarantees,
     /// The input of the availability metrics. Empty unless the history belongs to a run.
     pub requests: RequestLog,
+    /// How to write the times and the clients of the history.
+    pub notation: Notation,
 }
 
 impl PartialCheck {
@@ -58,7 +63,7 @@ impl PartialCheck {
         shards: Option<u32>,
         final_from_ns: Option<u64>,
     ) -> PartialCheck {
-        let mut part = PartialCheck::default();
+        let mut part = PartialCheck { notation: history.notation.clone(), ..PartialCheck::default() };
         if let Some(shards) = shards {
             part.requests.add(history, shards);
         }
@@ -96,6 +101,7 @@ impl PartialCheck {
     pub fn join(&mut self, other: PartialCheck) {
         self.reports.extend(other.reports);
         self.named.extend(other.named);
+        self.notation = other.notation;
         self.failing.extend(other.failing);
         self.impacts.extend(other.impacts);
         self.tally.join(other.tally);
@@ -108,7 +114,7 @@ impl PartialCheck {
         let report = Report::of_parts(self.reports);
         self.named.sort_by_key(|operation| operation.id);
         self.named.dedup_by_key(|operation| operation.id);
-        let named = History { operations: self.named };
+        let named = History { operations: self.named, notation: self.notation.clone() };
         let mut anomalies = anomalies(&report, &named, spans);
         let is_first = |it: &Impact| anomalies.first().is_some_and(|first| first.operations == it.origin);
         let leading = self.impacts.into_iter().filter(|impact| impact.is_lasting() || is_first(impact));
@@ -128,6 +134,15 @@ impl PartialCheck {
             analysis.counterexample.clone_from(&first.operations);
         }
         let counts = counts_of_report(&report);
-        MergedCheck { analysis, anomalies, counts, impact, failing, guarantees, requests: self.requests }
+        MergedCheck {
+            analysis,
+            anomalies,
+            counts,
+            impact,
+            failing,
+            guarantees,
+            requests: self.requests,
+            notation: self.notation,
+        }
     }
 }

@@ -154,17 +154,15 @@ mod tests {
     #[test]
     fn counts_latencies_and_the_longest_gap() {
         let ok = |ms| Some((ms, Outcome::Ok(Answer::Value(None), Claim::default())));
-        let history = History {
-            operations: vec![
-                operation(0, 1_000, ok(1_010)),
-                operation(1, 1_100, ok(1_200)),
-                operation(2, 1_200, Some((1_300, Outcome::Failed("no".into())))),
-                operation(3, 1_300, Some((1_900, Outcome::Unknown("?".into())))),
-                operation(4, 1_900, None),
-                operation(5, 1_900, ok(1_950)),
-                operation(6, 9_000, ok(9_001)),
-            ],
-        };
+        let history = History::new(vec![
+            operation(0, 1_000, ok(1_010)),
+            operation(1, 1_100, ok(1_200)),
+            operation(2, 1_200, Some((1_300, Outcome::Failed("no".into())))),
+            operation(3, 1_300, Some((1_900, Outcome::Unknown("?".into())))),
+            operation(4, 1_900, None),
+            operation(5, 1_900, ok(1_950)),
+            operation(6, 9_000, ok(9_001)),
+        ]);
         let events = [
             Event::Phase { at_ns: 1_000_000_000, phase: "clients".into() },
             Event::Phase { at_ns: 2_000_000_000, phase: "heal".into() },

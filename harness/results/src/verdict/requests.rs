@@ -20,5 +20,5 @@ pub fn requests<'a>(dir: &RunDir, history: &'a History) -> anyhow::Result<Cow<'a
     let drivers = commands.iter().filter(|command| Kind::of(&command.op.f).is_some_and(Kind::is_driver));
     let ids = BTreeSet::from_iter(drivers.map(|driver| driver.id));
     let operations = history.operations.iter().filter(|it| ids.is_empty() || ids.contains(&it.id.0));
-    Ok(Cow::Owned(History { operations: operations.cloned().collect() }))
+    Ok(Cow::Owned(History::new(operations.cloned().collect())))
 }

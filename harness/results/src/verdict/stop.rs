@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn only_a_violation_of_that_key_confirms_it() {
-        let history = History { operations: vec![read(0, "fine", None), read(1, "bad", Some("phantom"))] };
+        let history = History::new(vec![read(0, "fine", None), read(1, "bad", Some("phantom"))]);
         let report = check(&history, &Budget::default(), &|_| {});
         assert_eq!(contradiction(&stop("bad"), &report), None);
         let message = contradiction(&stop("fine"), &report).expect("another key does not confirm it");

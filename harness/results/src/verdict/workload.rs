@@ -425,5 +425,5 @@ pub fn outline(rows: &[Row]) -> History {
         }),
         node: row.node.as_deref().map(Into::into),
     };
-    History { operations: rows.iter().map(operation).collect() }
+    History::new(rows.iter().map(operation).collect())
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use ordeal_base::units::millis;
 use ordeal_history::check::Analysis;
 use ordeal_history::check::isolation::IsolationReport;
-use ordeal_history::display::printable;
+use ordeal_history::display::{Notation, printable};
 use ordeal_history::{Counts, Guarantees, Verdict};
 use ordeal_output::checks::{Check, CheckResult, Checks};
 use ordeal_output::exit::Cause;
@@ -82,6 +82,9 @@ pub(super) struct FileResult {
     is_of_program: bool,
     #[serde(skip)]
     run: Option<RunDir>,
+    /// That of the history, if there are `promises`.
+    #[serde(skip)]
+    notation: Notation,
 }
 
 impl FileResult {
@@ -108,6 +111,7 @@ impl FileResult {
             diagnosis: None,
             is_of_program: subject.program.is_some(),
             run: subject.run.clone(),
+            notation: Notation::default(),
             failing: Vec::new(),
             promises: None,
             core: analysis.explanation,
@@ -151,13 +155,14 @@ impl FileResult {
 
     /// Returns the result of a check of linearizability key by key.
     pub(super) fn of_keys(subject: &Subject, merged: MergedCheck, warnings: Vec<String>) -> FileResult {
-        let MergedCheck { analysis, anomalies, counts, impact, failing, guarantees, .. } = merged;
+        let MergedCheck { analysis, anomalies, counts, impact, failing, guarantees, notation, .. } = merged;
         FileResult {
             anomalies_count: counts.values().sum::<usize>().max(anomalies.len()),
             anomalies,
             diagnosis: impact.map(|impact| diagnose(&impact, counts, subject.run.as_ref())),
             failing,
             promises: Some(guarantees),
+            notation,
             warnings,
             ..FileResult::of(subject, analysis)
         }
@@ -224,7 +229,9 @@ impl FileResult {
         details.extend(self.origins.as_ref().map(|origins| origins.line(self.counterexample.len())));
         details.extend(permitted(&self.permitted));
         if self.verdict == RunVerdict::NotLinearizable {
-            details.extend(self.promises.iter().flat_map(describe_guarantees));
+            details.extend(
+                self.promises.iter().flat_map(|promises| describe_guarantees(promises, &self.notation)),
+            );
         }
         let clock =
             self.run.as_ref().and_then(fast_speed).map(|speed| format!(" (real time, at speed {speed})"));

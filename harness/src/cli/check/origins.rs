@@ -35,7 +35,7 @@ impl CitedOrigins {
             CitedOrigins { unit: origins.unit(), operations: BTreeMap::new(), descriptions: Vec::new() };
         for id in ids {
             if let Some((origin, text)) = origins.by_id.get(&id).zip(origins.describe(id))
-                && found.operations.insert(id, *origin).is_none()
+                && found.operations.insert(id, origin.clone()).is_none()
             {
                 found.descriptions.push(format!("#{id} is {text}"));
             }
@@ -46,6 +46,8 @@ impl CitedOrigins {
     /// Names the first `count` operations.
     pub(super) fn line(&self, count: usize) -> String {
         let named = &self.descriptions[..self.descriptions.len().min(count.clamp(1, NAMED_MAX))];
-        format!("in the file, {}{}", named.join(", "), if count > NAMED_MAX { ", …" } else { "" })
+        let has_several_files = self.operations.values().any(|origin| origin.file.is_some());
+        let files = if has_several_files { "files" } else { "file" };
+        format!("in the {files}, {}{}", named.join(", "), if count > NAMED_MAX { ", …" } else { "" })
     }
 }

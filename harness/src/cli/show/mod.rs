@@ -3,9 +3,8 @@
 mod table;
 mod view;
 
-use std::time::Duration;
-
 use clap::Args;
+use ordeal_history::display::Notation;
 use ordeal_output::progress::say;
 use ordeal_plan::Plan;
 use ordeal_report::errors::ErrorCount;
@@ -22,7 +21,8 @@ use serde::Serialize;
 use self::view::View;
 use super::input::{HistoryArgs, is_history};
 use super::output::{print, print_json};
-use super::{CommandResult, input_error, night, time};
+use super::time::HistoryTime;
+use super::{CommandResult, input_error, night};
 
 /// Flags of `ordeal show`.
 #[derive(Debug, Args)]
@@ -62,12 +62,12 @@ pub struct ShowArgs {
     /// List the operations that match a filter, e.g. 'f:cas outcome:fail'
     #[arg(long = "where", value_name = "FILTER", allow_hyphen_values = true)]
     filter: Option<Filter>,
-    /// List the operations in progress around this time, e.g. 12.55s
-    #[arg(long, value_name = "TIME", value_parser = time::moment)]
-    around: Option<u64>,
-    /// The length of the interval for --around
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = time::parse, requires = "around")]
-    window: Duration,
+    /// List the operations in progress around this time, e.g. 12.55s, or as a table writes it
+    #[arg(long, value_name = "TIME", value_parser = HistoryTime::parse)]
+    around: Option<HistoryTime>,
+    /// The length of the interval for --around [default: 1s; 0 if the times have no unit]
+    #[arg(long, value_name = "TIME", value_parser = HistoryTime::parse, requires = "around")]
+    window: Option<HistoryTime>,
     /// List at most N operations [default: 200; all with --json]
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
@@ -226,6 +226,6 @@ fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
 /// The result of a run does not depend on its history, which may be gone or damaged.
 fn errors(run: &RunDir) -> String {
     Listing::of_run(run)
-        .map(|listing| ErrorCount::rows(&ErrorCount::all(&listing.entries())))
+        .map(|listing| ErrorCount::rows(&ErrorCount::all(&listing.entries()), &Notation::default()))
         .unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! The table of operations that `ordeal show` prints, and its lines of JSON.
 
 use ordeal_client::table::align;
-use ordeal_history::display::{self, Status, moment, printable, shortened};
+use ordeal_history::display::{self, ClientName, Notation, Status, printable, shortened};
 use ordeal_history::formats::Caveats;
 use ordeal_history::{ClientId, Operation};
 use ordeal_report::entry::Entry;
@@ -36,6 +36,13 @@ pub(super) struct Row {
     invoked_ns: u64,
     returned_ns: Option<u64>,
     client: u32,
+    /// The name that a table has for the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_name: Option<String>,
+    #[serde(skip)]
+    client_label: String,
+    #[serde(skip)]
+    took: String,
     key: String,
     function: String,
     /// `ok`, `fail` or `unknown`, as in a filter.
@@ -122,17 +129,34 @@ pub(super) fn aligned(rows: &[Row]) -> String {
     align(&Vec::from_iter(table.into_iter().map(without_origin)), 0..0)
 }
 
+impl Listed {
+    fn took(&self, notation: &Notation) -> String {
+        // A row of a table that has no return time completes at the time of its call.
+        let may_lack_time = notation.follows_file() && self.status != Status::Ok;
+        match self.returned_ns {
+            Some(time_ns) if may_lack_time && time_ns == self.invoked_ns => "-".to_owned(),
+            Some(time_ns) => notation.latency(time_ns.saturating_sub(self.invoked_ns)),
+            None => "never".to_owned(),
+        }
+    }
+}
+
 impl Row {
     /// `named` and `open` have the ids of the operations that get a mark.
     pub(super) fn new(row: Listed, context: &HistoryContext, named: &[u64], open: &[u64]) -> Row {
         let faults = context.bands.iter().filter(|band| band.overlaps(row.invoked_ns, row.returned_ns));
+        let notation = &context.notation;
+        let client = ClientId(row.client);
         Row {
             version: 1,
             operation: row.id,
-            at: moment(row.invoked_ns),
-            invoked_ns: row.invoked_ns,
-            returned_ns: row.returned_ns,
+            at: notation.moment(row.invoked_ns),
+            invoked_ns: notation.written_ns(row.invoked_ns),
+            returned_ns: row.returned_ns.map(|time_ns| notation.written_ns(time_ns)),
             client: row.client,
+            client_name: notation.client_name(client).and_then(ClientName::text).map(str::to_owned),
+            client_label: notation.client_label(client),
+            took: row.took(notation),
             key: row.keys.join(" "),
             function: row.function,
             outcome: match row.status {
@@ -158,16 +182,12 @@ impl Row {
             (false, true) => "*",
             (false, false) => "",
         };
-        let took = match self.returned_ns {
-            Some(ns) => format!("{:.3} ms", ns.saturating_sub(self.invoked_ns) as f64 / 1e6),
-            None => "never".to_owned(),
-        };
         let faults = shortened(&self.faults.join(", "), 40);
         [
             mark.to_owned(),
             self.at.clone(),
-            took,
-            ClientId(self.client).to_string(),
+            self.took.clone(),
+            self.client_label.clone(),
             format!("#{}", self.operation),
             self.origin.clone().unwrap_or_default(),
             printable(&self.key),

@@ -1,10 +1,11 @@
 //! Chooses the operations that `ordeal show` lists: those of a filter, or those of the counterexamples.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::ops::RangeInclusive;
 
 use anyhow::anyhow;
 use ordeal_history::check::{Analysis, Checked};
-use ordeal_history::display::{self, Excerpts, Status, counted, moment, printable, shortened};
+use ordeal_history::display::{self, Excerpts, Notation, Status, counted, printable, shortened};
 use ordeal_history::formats::FaultNote;
 use ordeal_history::{ClientId, Operation, Verdict};
 use ordeal_output::exit::Cause;
@@ -24,6 +25,7 @@ use super::ShowArgs;
 use super::table::{Listed, Row, aligned, generic_row, key_value_row};
 use crate::cli::input::{Subject, warn};
 use crate::cli::output::{json_lines, print, print_json};
+use crate::cli::time::HistoryTime;
 use crate::cli::{CommandResult, Failure, usage_error};
 
 /// The most counterexamples that `--failing` shows.
@@ -31,6 +33,8 @@ const FAILING_MAX: usize = 3;
 /// The default number of rows in a table.
 const ROWS_MAX: usize = 200;
 const HINT_CHARS: usize = 200;
+/// The default of `--window`.
+const WINDOW_NS: u64 = 1_000_000_000;
 
 pub(super) struct View<'a> {
     args: &'a ShowArgs,
@@ -52,21 +56,23 @@ impl<'a> View<'a> {
             && args.limit.is_none()
             && args.filter.is_none()
         {
-            return self.overview(self.rows(&file, |_| true), &ErrorCount::all(&entries));
+            return self.overview(self.rows(&file, |_| true), &ErrorCount::all(&entries), &file.notation);
         }
-        let mut context = self.context(&file.faults, Some(u64::MAX), true);
+        let mut context = self.context(&file.faults, &file.notation, Some(u64::MAX), true);
         let selected = args.filter.as_ref().map(|filter| select(filter, &entries, &context)).transpose()?;
         if args.json {
-            context = HistoryContext { origins: context.origins, ..self.context(&file.faults, None, false) };
+            context = HistoryContext {
+                origins: context.origins,
+                ..self.context(&file.faults, &file.notation, None, false)
+            };
         }
-        let half_ns = u64::try_from(args.window.as_nanos() / 2).unwrap_or(u64::MAX);
-        let (from_ns, until_ns) = args
-            .around
-            .map_or((0, u64::MAX), |at_ns| (at_ns.saturating_sub(half_ns), at_ns.saturating_add(half_ns)));
+        let period = self.period(&file.notation)?;
+        let is_in_period = |row: &Listed| {
+            file.notation.written_ns(row.invoked_ns) <= *period.end()
+                && row.returned_ns.is_none_or(|end_ns| file.notation.written_ns(end_ns) >= *period.start())
+        };
         let rows =
-            self.rows(&file, |id| selected.as_ref().is_none_or(|ids| ids.contains(&id))).filter(|row| {
-                row.invoked_ns <= until_ns && row.returned_ns.is_none_or(|end_ns| end_ns >= from_ns)
-            });
+            self.rows(&file, |id| selected.as_ref().is_none_or(|ids| ids.contains(&id))).filter(is_in_period);
         let text = self.table(rows, &context, &[], &[])?;
         if text.is_empty() && args.around.is_some() {
             say("no operation was in progress at that time");
@@ -85,7 +91,7 @@ impl<'a> View<'a> {
                 ranked(&report, history, &self.subject.spans, self.subject.pipeline.final_from_ns);
             let all = failing(&anomalies, &report, history);
             let id_max = all.iter().take(FAILING_MAX).flat_map(Failing::all).max();
-            let context = self.context(&faults, id_max, !self.args.json);
+            let context = self.context(&faults, &history.notation, id_max, !self.args.json);
             for one in all.iter().take(FAILING_MAX) {
                 let rows = failing_rows(one, history, self.value_chars()).into_iter();
                 let rows = rows.map(|(op, call, result)| key_value_row(op, call, result, &caveats));
@@ -110,7 +116,8 @@ impl<'a> View<'a> {
                 text += &prose(String::new());
                 let ids = &analysis.counterexample[..analysis.counterexample.len().min(self.limit())];
                 let file = self.subject.listing(ids)?;
-                let context = self.context(&file.faults, ids.iter().copied().max(), !self.args.json);
+                let context =
+                    self.context(&file.faults, &file.notation, ids.iter().copied().max(), !self.args.json);
                 let rows = self.cited(&file, ids, &analysis);
                 text += &self.table(rows.into_iter(), &context, &[culprit], &analysis.open)?;
                 let hidden = analysis.counterexample.len().saturating_sub(self.limit());
@@ -132,6 +139,21 @@ impl<'a> View<'a> {
             }
         }
         print(&text, if analysis.verdict == Verdict::Unknown { Cause::Undecided.code() } else { 0 })
+    }
+
+    /// Returns the times that `--around` and `--window` select.
+    fn period(&self, notation: &Notation) -> Result<RangeInclusive<u64>, Failure> {
+        let Some(around) = &self.args.around else { return Ok(0..=u64::MAX) };
+        let to_ns = |flag: &str, time: &HistoryTime| {
+            time.to_ns(notation).map_err(|error| usage_error(anyhow!("{flag}: {error}")))
+        };
+        let at_ns = to_ns("--around", around)?;
+        let window_ns = match &self.args.window {
+            Some(window) => to_ns("--window", window)?,
+            None if notation.time_style().is_some_and(|style| !style.has_unit()) => 0,
+            None => WINDOW_NS,
+        };
+        Ok(at_ns.saturating_sub(window_ns / 2)..=at_ns.saturating_add(window_ns / 2))
     }
 
     /// Returns the finished rows of the operations whose ids are selected.
@@ -156,17 +178,30 @@ impl<'a> View<'a> {
 
     /// Returns the faults, and the origins of the ids up to `id_max`. JSON keeps the numbers of the nodes, and so is not
     /// `with_names`.
-    fn context(&self, notes: &[FaultNote], id_max: Option<u64>, with_names: bool) -> HistoryContext {
+    fn context(
+        &self,
+        notes: &[FaultNote],
+        notation: &Notation,
+        id_max: Option<u64>,
+        with_names: bool,
+    ) -> HistoryContext {
         let names = self.subject.run.as_ref().filter(|_| with_names).map(RunDir::names).unwrap_or_default();
         let named = |band: Band| Band { name: names.in_own_text(&band.name), ..band };
         let bands =
             self.subject.spans.iter().map(Band::of_span).map(named).chain(Band::of_notes(notes)).collect();
-        HistoryContext { bands, names, origins: self.subject.origins(id_max) }
+        HistoryContext { bands, names, origins: self.subject.origins(id_max), notation: notation.clone() }
     }
 
-    fn overview(&self, rows: impl Iterator<Item = Listed>, errors: &[ErrorCount]) -> CommandResult {
+    fn overview(
+        &self,
+        rows: impl Iterator<Item = Listed>,
+        errors: &[ErrorCount],
+        notation: &Notation,
+    ) -> CommandResult {
         let (mut operations, mut clients, mut keys) =
             (Operations::default(), BTreeSet::new(), BTreeMap::new());
+        // A client whose operations overlap has several numbers.
+        let mut named_clients = BTreeSet::new();
         let (mut from_ns, mut until_ns) = (u64::MAX, 0);
         for row in rows.filter(|row| ClientId(row.client) != ClientId::INITIAL) {
             *match row.status {
@@ -176,14 +211,19 @@ impl<'a> View<'a> {
             } += 1;
             (from_ns, until_ns) =
                 (from_ns.min(row.invoked_ns), row.returned_ns.unwrap_or(row.invoked_ns).max(until_ns));
-            clients.insert(row.client);
+            match notation.client_name(ClientId(row.client)).filter(|client| client.text().is_some()) {
+                Some(client) => named_clients.insert(client),
+                None => clients.insert(row.client),
+            };
             row.keys.into_iter().for_each(|key| *keys.entry(key).or_insert(0_usize) += 1);
         }
         let (name, from_ns) = (&self.subject.name, from_ns.min(until_ns));
+        let clients = clients.len() + named_clients.len();
         if self.args.json {
+            let (from_ns, until_ns) = (notation.written_ns(from_ns), notation.written_ns(until_ns));
             let line = serde_json::json!({
                     "version": 1, "file": name, "operations": operations, "keys": keys.len(),
-                    "clients": clients.len(), "from_ns": from_ns, "until_ns": until_ns, "errors": errors,
+                    "clients": clients, "from_ns": from_ns, "until_ns": until_ns, "errors": errors,
             });
             return print_json(&line, 0);
         }
@@ -196,14 +236,14 @@ impl<'a> View<'a> {
             format!(
                 "{name}\n  operations   {completed} completed, {failed} failed, {unknown} unknown or open\n"
             ),
-            format!("  time         {} to {}\n", moment(from_ns), moment(until_ns)),
-            format!("  clients      {}\n", clients.len()),
+            format!("  time         {} to {}\n", notation.moment(from_ns), notation.moment(until_ns)),
+            format!("  clients      {clients}\n"),
             if keys.is_empty() {
                 String::new()
             } else {
                 format!("  keys         {}: {}\n", keys.len(), busiest.join(", "))
             },
-            ErrorCount::rows(errors),
+            ErrorCount::rows(errors, notation),
             "--failing shows a counterexample; --where, --around and --limit list operations\n".to_owned(),
         ];
         print(&lines.concat(), 0)

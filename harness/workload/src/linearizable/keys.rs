@@ -190,6 +190,7 @@ impl<M: Model> Model for KeyStates<M> {
 mod tests {
     use std::sync::atomic::AtomicBool;
 
+    use ordeal_history::display::Notation;
     use ordeal_history::formats::JsonValue;
     use ordeal_history::linear::all_orders;
     use ordeal_history::{Budget, Verdict};
@@ -274,6 +275,7 @@ mod tests {
             fields: Vec::new(),
             node: None,
             is_final: false,
+            notation: Notation::default(),
         }
     }
 

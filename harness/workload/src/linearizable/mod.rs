@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ordeal_history::check::Analysis;
-use ordeal_history::display::{Excerpts, Status, counted, moment, printable};
+use ordeal_history::display::{Excerpts, Status, counted, printable};
 use ordeal_history::formats::{JsonValue, UntypedOperation};
 use ordeal_history::linear::{Decision, Entry, Limit, Limits, Model, Stuck, decide};
-use ordeal_history::{Budget, Verdict};
+use ordeal_history::{Budget, ClientId, Verdict};
 use ordeal_output::secrets;
 use ordeal_system::op::{Completion, Op, Value};
 
@@ -329,9 +329,11 @@ fn describe(operation: &UntypedOperation, excerpts: &Excerpts<'_>) -> String {
         shown(", which returned ", result)
     };
     let node = node.as_ref().map_or_else(String::new, |node| format!(" on {node}"));
-    let time = moment(*invoked_ns);
+    let time = operation.notation.moment(*invoked_ns);
+    let client = u32::try_from(*client)
+        .map_or_else(|_| format!("c{client}"), |client| operation.notation.client(ClientId(client)));
     format!(
-        "#{id} (c{client}{node} at {time}), {function}{}{}{result}",
+        "#{id} ({client}{node} at {time}), {function}{}{}{result}",
         shown(" ", argument),
         shown(" of ", key)
     )

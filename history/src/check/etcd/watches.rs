@@ -11,7 +11,7 @@ use super::Exchange;
 use super::revisions::{FIRST_REVISION, Revisions};
 use crate::check::report::Verdict;
 use crate::check::{Analysis, Violation};
-use crate::display::{moment, printable, shortened};
+use crate::display::{printable, shortened};
 use crate::formats::etcd::watch::{Delivery, Event};
 use crate::formats::jepsen::operations::Op;
 use crate::models::etcd::{Action, Request, Response};
@@ -447,7 +447,7 @@ fn written(action: &Action) -> Option<&Value> {
 }
 
 fn cite(op: &Op) -> String {
-    format!("#{} (c{} at {})", op.id, op.client, moment(op.invoked_ns.unwrap_or_default()))
+    op.cite(op.invoked_ns.unwrap_or_default())
 }
 
 fn change(key: &Value, value: Option<&Value>) -> String {

@@ -6,21 +6,22 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use crate::check::explain::register::Classification;
 use crate::check::report::AnomalyKind;
 use crate::cold_sort::ColdSort;
-use crate::display::{Excerpts, SHOWN_CHARS_MAX, describe_call, from_node, moment, quoted, span, times};
+use crate::display::{Excerpts, Notation, SHOWN_CHARS_MAX, describe_call, from_node, quoted, times};
 use crate::operation::{Answer, Call, Operation, Value};
 
 /// Classifies the read `culprit`, if it matches a known pattern.
 pub(crate) fn classify<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     let appends = appends_by_word(operations)?;
     let words = words_read(culprit)?;
-    invalid_word(culprit, &words, &appends)
-        .or_else(|| repeated(culprit, &words, &appends))
-        .or_else(|| missing(operations, culprit, &words))
-        .or_else(|| contradicts_real_time(culprit, &words, &appends))
-        .or_else(|| contradicts_another_read(operations, culprit, &words))
+    invalid_word(culprit, &words, &appends, notation)
+        .or_else(|| repeated(culprit, &words, &appends, notation))
+        .or_else(|| missing(operations, culprit, &words, notation))
+        .or_else(|| contradicts_real_time(culprit, &words, &appends, notation))
+        .or_else(|| contradicts_another_read(operations, culprit, &words, notation))
 }
 
 /// Finds that a read is not a written value, or nothing, followed by appended texts. This applies to every key
@@ -28,6 +29,7 @@ pub(crate) fn classify<'a>(
 pub(super) fn uncomposable<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     let Answer::Value(Some(value)) = culprit.answer()? else { return None };
     let (mut starts, mut texts) = (Vec::new(), Vec::new());
@@ -41,7 +43,7 @@ pub(super) fn uncomposable<'a>(
     let prefix = composable_prefix(value, &starts, &texts);
     (prefix.len() < value.len()).then(|| {
         let shown = Excerpts::new([value.as_str(), prefix], "", SHOWN_CHARS_MAX).quoted(value);
-        let (key, read) = (&culprit.key, read(culprit, &shown));
+        let (key, read) = (&culprit.key, read(culprit, &shown, notation));
         let sentence = format!("phantom on {key}: {read}, which no writes and appends can produce");
         (AnomalyKind::Phantom, sentence, Vec::new())
     })
@@ -129,23 +131,23 @@ fn words_read(operation: &Operation) -> Option<Vec<&str>> {
 }
 
 /// Describes a read by what matters of its result: `c4 read a value with "x," at 12.550 s from n2`.
-fn read(operation: &Operation, description: &str) -> String {
+fn read(operation: &Operation, description: &str, notation: &Notation) -> String {
     format!(
         "{} read {description} at {}{}",
-        operation.client,
-        moment(operation.invoked_ns),
+        notation.client(operation.client),
+        notation.moment(operation.invoked_ns),
         from_node(operation)
     )
 }
 
-fn read_with(operation: &Operation, word: &str) -> String {
-    read(operation, &format!("a value with {}", quoted(word)))
+fn read_with(operation: &Operation, word: &str, notation: &Notation) -> String {
+    read(operation, &format!("a value with {}", quoted(word)), notation)
 }
 
-fn read_without(operation: &Operation, word: &str) -> String {
+fn read_without(operation: &Operation, word: &str, notation: &Notation) -> String {
     match operation.answer() {
-        Some(Answer::Value(None)) => read(operation, "nothing"),
-        _ => read(operation, &format!("a value without {}", quoted(word))),
+        Some(Answer::Value(None)) => read(operation, "nothing", notation),
+        _ => read(operation, &format!("a value without {}", quoted(word)), notation),
     }
 }
 
@@ -154,31 +156,32 @@ fn invalid_word<'a>(
     culprit: &Operation,
     words: &[&str],
     appends: &Appends<'a>,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     let key = &culprit.key;
     let returned_ns = culprit.answered_ns()?;
     words.iter().find_map(|&word| match appends.get(word) {
         None => {
-            let read = read_with(culprit, word);
+            let read = read_with(culprit, word, notation);
             let sentence = format!("phantom on {key}: {read}, but that element was never appended");
             Some((AnomalyKind::Phantom, sentence, Vec::new()))
         }
         Some(&append) if append.is_failed() => {
-            let at = moment(append.invoked_ns);
+            let at = notation.moment(append.invoked_ns);
             let sentence = format!(
                 "failed write visible on {key}: {}, but {} at {at} had failed",
-                read_with(culprit, word),
-                describe_call(append)
+                read_with(culprit, word, notation),
+                describe_call(append, notation)
             );
             Some((AnomalyKind::FailedWriteVisible, sentence, vec![append]))
         }
         Some(&append) if append.invoked_ns > returned_ns => {
             let sentence = format!(
                 "read from the future of {key}: {}, but {} was invoked at {}, {} after the read returned",
-                read_with(culprit, word),
-                describe_call(append),
-                moment(append.invoked_ns),
-                span(append.invoked_ns - returned_ns),
+                read_with(culprit, word, notation),
+                describe_call(append, notation),
+                notation.moment(append.invoked_ns),
+                notation.span(append.invoked_ns - returned_ns),
             );
             Some((AnomalyKind::FutureRead, sentence, vec![append]))
         }
@@ -186,7 +189,12 @@ fn invalid_word<'a>(
     })
 }
 
-fn repeated<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> Option<Classification<'a>> {
+fn repeated<'a>(
+    culprit: &Operation,
+    words: &[&str],
+    appends: &Appends<'a>,
+    notation: &Notation,
+) -> Option<Classification<'a>> {
     let mut seen = HashSet::new();
     let &word = words.iter().find(|&&word| !seen.insert(word))?;
     let append = appends.get(word)?;
@@ -194,9 +202,9 @@ fn repeated<'a>(culprit: &Operation, words: &[&str], appends: &Appends<'a>) -> O
     let sentence = format!(
         "duplicate append on {}: {}, but that element was appended once, by {} at {}",
         culprit.key,
-        read(culprit, &format!("a value with {} {times}", quoted(word))),
-        append.client,
-        moment(append.invoked_ns),
+        read(culprit, &format!("a value with {} {times}", quoted(word)), notation),
+        notation.client(append.client),
+        notation.moment(append.invoked_ns),
     );
     Some((AnomalyKind::DuplicateAppend, sentence, vec![append]))
 }
@@ -206,6 +214,7 @@ fn missing<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
     words: &[&str],
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     let present: HashSet<&str> = words.iter().copied().collect();
     let acknowledged = operations.iter().filter_map(|&operation| {
@@ -223,10 +232,10 @@ fn missing<'a>(
         "{} of {}: {}, {} after the append of {} had been acknowledged to {}",
         kind.words(),
         culprit.key,
-        read_without(culprit, word),
-        span(culprit.invoked_ns - acknowledged_ns),
+        read_without(culprit, word, notation),
+        notation.span(culprit.invoked_ns - acknowledged_ns),
         quoted(word),
-        append.client,
+        notation.client(append.client),
     );
     Some((kind, sentence, [append].into_iter().chain(seen_later).collect()))
 }
@@ -236,6 +245,7 @@ fn contradicts_real_time<'a>(
     culprit: &Operation,
     words: &[&str],
     appends: &Appends<'a>,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     // No later word may have been acknowledged before this append was invoked.
     let mut latest: Option<(&str, &'a Operation)> = None;
@@ -249,10 +259,10 @@ fn contradicts_real_time<'a>(
             let sentence = format!(
                 "reordered append on {}: {}, but {} had returned before {} was invoked at {}",
                 culprit.key,
-                read(culprit, &format!("a value with {order}")),
-                excerpts.describe_call(append),
-                excerpts.describe_call(before),
-                moment(before.invoked_ns),
+                read(culprit, &format!("a value with {order}"), notation),
+                excerpts.describe_call(append, notation),
+                excerpts.describe_call(before, notation),
+                notation.moment(before.invoked_ns),
             );
             return Some((AnomalyKind::ReorderedAppend, sentence, vec![append, before]));
         }
@@ -268,6 +278,7 @@ fn contradicts_another_read<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
     words: &[&str],
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     operations.iter().filter(|other| other.id != culprit.id).find_map(|&other| {
         let others = words_read(other)?;
@@ -278,8 +289,8 @@ fn contradicts_another_read<'a>(
             let index = same + 1;
             let sentence = format!(
                 "reordered append on {key}: {}, but {}",
-                read(other, &format!("{} as element {index}", excerpts.quoted(others[same]))),
-                read(culprit, &format!("{} as element {index}", excerpts.quoted(words[same]))),
+                read(other, &format!("{} as element {index}", excerpts.quoted(others[same])), notation),
+                read(culprit, &format!("{} as element {index}", excerpts.quoted(words[same])), notation),
             );
             return Some((AnomalyKind::ReorderedAppend, sentence, vec![other]));
         }
@@ -287,11 +298,13 @@ fn contradicts_another_read<'a>(
         (is_earlier && others.len() > words.len()).then(|| {
             let word = others[same];
             let later = match words.contains(&word) {
-                false => read_without(culprit, word),
-                true => read(culprit, &format!("a value with fewer copies of {}", quoted(word))),
+                false => read_without(culprit, word, notation),
+                true => read(culprit, &format!("a value with fewer copies of {}", quoted(word)), notation),
             };
-            let sentence =
-                format!("non-monotonic read of {key}: {}, and later {later}", read_with(other, word));
+            let sentence = format!(
+                "non-monotonic read of {key}: {}, and later {later}",
+                read_with(other, word, notation)
+            );
             (AnomalyKind::NonMonotonicRead, sentence, vec![other])
         })
     })

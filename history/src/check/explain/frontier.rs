@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::check::explain::first_unexplained;
 use crate::check::witness::{Certificate, KeyEntry};
 use crate::cold_sort::ColdSort;
-use crate::display::{self, Excerpts, SHOWN_CHARS_MAX, moment};
+use crate::display::{self, Excerpts, Notation, SHOWN_CHARS_MAX};
 use crate::history::History;
 use crate::linear::{Entry, Limits, Model, ObservedStates};
 use crate::models::key::KeyModel;
@@ -91,8 +91,8 @@ fn of_core(
     let (ids, trace): (Vec<OpId>, Vec<KeyEntry>) = core.into_iter().unzip();
     let operations: Vec<&Operation> = ids.iter().map(|&id| history.operation(id)).collect::<Option<_>>()?;
     match trace.iter().any(|entry| matches!(entry.op, Call::Txn(_))) {
-        true => longest::<TxnModel>(&operations, &trace, words, culprit),
-        false => longest::<KeyModel>(&operations, &trace, words, culprit),
+        true => longest::<TxnModel>(&operations, &trace, words, culprit, &history.notation),
+        false => longest::<KeyModel>(&operations, &trace, words, culprit, &history.notation),
     }
 }
 
@@ -102,6 +102,7 @@ fn longest<M: Explain>(
     trace: &[KeyEntry],
     words: &[Value],
     culprit: Option<usize>,
+    notation: &Notation,
 ) -> Option<Frontier> {
     let sights = M::sights(trace);
     let mut search =
@@ -125,7 +126,7 @@ fn longest<M: Explain>(
     let terms = Terms { words, has_duplicates, excerpts: Excerpts::new(values, "", SHOWN_CHARS_MAX) };
     let why = |at: usize| match (earliest_predecessor(trace, &remaining, at), &trace[at].returned) {
         (Some((ns, earlier)), _) => {
-            format!("began after {} completed at {}", operations[earlier].id, moment(ns))
+            format!("began after {} completed at {}", operations[earlier].id, notation.moment(ns))
         }
         (None, Some((_, answer))) => state.contradiction(operations[at], &trace[at].op, answer, &terms),
         (None, None) => "may or may not take effect here; neither leads to a valid order".to_owned(),

@@ -12,7 +12,7 @@ use std::time::Instant;
 use crate::check::decide::{CallKinds, Decision, Evidence, decide};
 use crate::check::problem::prefix_views;
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
-use crate::display::{Excerpts, counted, observed, value_after};
+use crate::display::{Excerpts, Notation, counted, observed, value_after};
 use crate::linear::Limits;
 use crate::operation::{Call, Operation};
 
@@ -20,30 +20,42 @@ use crate::operation::{Call, Operation};
 const SEARCHED_MAX: usize = 10_000;
 
 /// Explains a key that is not linearizable.
-pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>) -> Anomaly {
+pub(crate) fn explain(
+    operations: &[&Operation],
+    evidence: &Evidence,
+    limits: &Limits<'_>,
+    notation: &Notation,
+) -> Anomaly {
     if operations.len() > SEARCHED_MAX && !evidence.operations.is_empty() {
         let blamed = || evidence.operations.iter().map(|&at| operations[at]);
-        let named = blamed().find_map(|operation| classify(operations, operation));
-        return named.unwrap_or_else(|| unclassified(operations, blamed().next()));
+        let named = blamed().find_map(|operation| classify(operations, operation, notation));
+        return named.unwrap_or_else(|| unclassified(operations, blamed().next(), notation));
     }
     let stuck = evidence.stuck_at.map(|at| operations[at]).filter(|stuck| stuck.answer().is_some());
     let first = || first_unexplained(operations, evidence.stuck_at, limits);
     let named = evidence.operations.iter().map(|&at| operations[at]).find(|named| named.answer().is_some());
     let culprit = stuck.filter(|_| operations.len() > SEARCHED_MAX).or_else(first).or(stuck).or(named);
     culprit
-        .and_then(|culprit| classify(operations, culprit))
-        .or_else(|| results_until_deadline(operations, limits).find_map(|other| classify(operations, other)))
-        .unwrap_or_else(|| unclassified(operations, culprit))
+        .and_then(|culprit| classify(operations, culprit, notation))
+        .or_else(|| {
+            results_until_deadline(operations, limits).find_map(|other| classify(operations, other, notation))
+        })
+        .unwrap_or_else(|| unclassified(operations, culprit, notation))
 }
 
 /// Returns the earliest of the first `results` that shows a violation without a search. This takes quadratic
 /// time, so it stops at the deadline.
-pub(crate) fn scan(operations: &[&Operation], results: usize, limits: &Limits<'_>) -> Option<Anomaly> {
+pub(crate) fn scan(
+    operations: &[&Operation],
+    results: usize,
+    limits: &Limits<'_>,
+    notation: &Notation,
+) -> Option<Anomaly> {
     let has_appends = operations.iter().any(|operation| matches!(operation.call, Call::Append(_)));
     results_until_deadline(operations, limits).take(results).find_map(|culprit| {
-        classify(operations, culprit).or_else(|| {
+        classify(operations, culprit, notation).or_else(|| {
             let (kind, sentence, others) =
-                has_appends.then(|| append::uncomposable(operations, culprit))??;
+                has_appends.then(|| append::uncomposable(operations, culprit, notation))??;
             Some(anomaly(kind, sentence, culprit, &others))
         })
     })
@@ -117,16 +129,16 @@ pub(crate) fn first_unexplained<'a>(
     answered.get(bad.checked_sub(1)?).copied()
 }
 
-fn classify(operations: &[&Operation], culprit: &Operation) -> Option<Anomaly> {
+fn classify(operations: &[&Operation], culprit: &Operation, notation: &Notation) -> Option<Anomaly> {
     let kinds = CallKinds::of(operations);
     if kinds.has_txns {
-        let (kind, sentence, others) = txn::classify(operations, culprit)?;
+        let (kind, sentence, others) = txn::classify(operations, culprit, notation)?;
         return Some(anomaly(kind, sentence, culprit, &others));
     }
     let (kind, sentence, others) = if kinds.has_appends {
-        append::classify(operations, culprit)?
+        append::classify(operations, culprit, notation)?
     } else {
-        register::classify(operations, culprit)?
+        register::classify(operations, culprit, notation)?
     };
     Some(anomaly(kind, sentence, culprit, &others))
 }
@@ -136,8 +148,8 @@ const BROKEN_MAX: usize = 5;
 
 /// Returns the transactions that match a known anomaly. Versions can be contradictory even if the values are
 /// linearizable.
-pub(crate) fn broken_txns(operations: &[&Operation]) -> Vec<Anomaly> {
-    let broken = txn::broken(operations).into_iter().take(BROKEN_MAX);
+pub(crate) fn broken_txns(operations: &[&Operation], notation: &Notation) -> Vec<Anomaly> {
+    let broken = txn::broken(operations, notation).into_iter().take(BROKEN_MAX);
     broken.map(|(culprit, (kind, sentence, others))| anomaly(kind, sentence, culprit, &others)).collect()
 }
 
@@ -157,7 +169,7 @@ const CONTEXT_MAX: usize = 5;
 
 /// Reports an unclassified anomaly: the culprit, the writers of the value it saw, and the last write before
 /// it.
-fn unclassified(operations: &[&Operation], culprit: Option<&Operation>) -> Anomaly {
+fn unclassified(operations: &[&Operation], culprit: Option<&Operation>, notation: &Notation) -> Anomaly {
     let last = in_order_of_return(operations)
         .pop()
         .expect("a key without answers is explained by no effects at all");
@@ -182,7 +194,8 @@ fn unclassified(operations: &[&Operation], culprit: Option<&Operation>) -> Anoma
         .max_by_key(|operation| operation.answered_ns());
     let is_new = |operation: &&Operation| others.iter().all(|other| other.id != operation.id);
     others.extend(acknowledged.filter(is_new));
-    let observation = Excerpts::of(&[others.as_slice(), &[culprit]].concat()).describe_observation(culprit);
+    let observation =
+        Excerpts::of(&[others.as_slice(), &[culprit]].concat()).describe_observation(culprit, notation);
     let sentence = format!("no order of the {count} on {} explains that {observation}", culprit.key);
     anomaly(AnomalyKind::NotLinearizable, sentence, culprit, &others)
 }

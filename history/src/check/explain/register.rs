@@ -5,8 +5,8 @@ use rayon::prelude::*;
 use crate::check::report::AnomalyKind;
 use crate::cold_sort::ColdSort;
 use crate::display::{
-    Excerpts, SHOWN_CHARS_MAX, call_name, describe_call, describe_observation, from_node, moment, observed,
-    span, value_after, values,
+    Excerpts, Notation, SHOWN_CHARS_MAX, call_name, describe_call, describe_observation, from_node, observed,
+    value_after, values,
 };
 use crate::operation::{Answer, Call, Operation, Value};
 
@@ -20,17 +20,18 @@ pub(crate) type Classification<'a> = (AnomalyKind, String, Vec<&'a Operation>);
 pub(crate) fn classify<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
-    if let Some(found) = contradicts_itself(culprit) {
+    if let Some(found) = contradicts_itself(culprit, notation) {
         return Some(found);
     }
     let value = observed(culprit)?;
     let sources = Sources::of(operations, culprit, value);
     sources
-        .missing(operations, value)
-        .or_else(|| value_used_twice(operations, culprit, value))
-        .or_else(|| stale(operations, culprit, value, &sources))
-        .or_else(|| non_monotonic(operations, culprit, value, &sources))
+        .missing(operations, value, notation)
+        .or_else(|| value_used_twice(operations, culprit, value, notation))
+        .or_else(|| stale(operations, culprit, value, &sources, notation))
+        .or_else(|| non_monotonic(operations, culprit, value, &sources, notation))
 }
 
 /// Returns the writes that `observer` may have seen, the latest first.
@@ -67,7 +68,7 @@ fn select<'a>(
     operations.par_chunks(CHUNK_OPERATIONS).map(of_chunk).collect::<Vec<_>>().concat()
 }
 
-fn contradicts_itself(culprit: &Operation) -> Option<Classification<'_>> {
+fn contradicts_itself<'a>(culprit: &'a Operation, notation: &Notation) -> Option<Classification<'a>> {
     let Call::Cas { expected, .. } = &culprit.call else { return None };
     let found = match culprit.answer()? {
         Answer::CasFailed(Some(found)) => Some(found),
@@ -80,8 +81,8 @@ fn contradicts_itself(culprit: &Operation) -> Option<Classification<'_>> {
         let sentence = format!(
             "wrong compare-and-set of {}: {} at {}{} failed, although it found {}",
             culprit.key,
-            describe_call(culprit),
-            moment(culprit.invoked_ns),
+            describe_call(culprit, notation),
+            notation.moment(culprit.invoked_ns),
             from_node(culprit),
             if found.is_some() { "the expected value" } else { "the key absent" },
         );
@@ -121,18 +122,23 @@ impl<'a> Sources<'a> {
     }
 
     /// The value has no source at all.
-    fn missing(&self, operations: &[&'a Operation], value: Option<&Value>) -> Option<Classification<'a>> {
+    fn missing(
+        &self,
+        operations: &[&'a Operation],
+        value: Option<&Value>,
+        notation: &Notation,
+    ) -> Option<Classification<'a>> {
         if self.is_initial || !self.before.is_empty() {
             return None;
         }
-        let (key, observation) = (&self.culprit.key, describe_observation(self.culprit));
+        let (key, observation) = (&self.culprit.key, describe_observation(self.culprit, notation));
         if let Some(&write) = self.after.first() {
             let returned_ns = self.culprit.answered_ns().unwrap_or_default();
             let sentence = format!(
                 "read from the future of {key}: {observation}, but {} was invoked at {}, {} after the {} returned",
-                describe_call(write),
-                moment(write.invoked_ns),
-                span(write.invoked_ns - returned_ns),
+                describe_call(write, notation),
+                notation.moment(write.invoked_ns),
+                notation.span(write.invoked_ns - returned_ns),
                 call_name(&self.culprit.call),
             );
             return Some((AnomalyKind::FutureRead, sentence, vec![write]));
@@ -143,8 +149,8 @@ impl<'a> Sources<'a> {
         if let Some(&write) = failed {
             let sentence = format!(
                 "failed write visible on {key}: {observation}, but {} at {} had failed",
-                describe_call(write),
-                moment(write.invoked_ns),
+                describe_call(write, notation),
+                notation.moment(write.invoked_ns),
             );
             return Some((AnomalyKind::FailedWriteVisible, sentence, vec![write]));
         }
@@ -161,7 +167,7 @@ impl<'a> Sources<'a> {
         };
         let sentence = format!(
             "phantom on {key}: {}, but {subject} was never written",
-            excerpts.describe_observation(self.culprit)
+            excerpts.describe_observation(self.culprit, notation)
         );
         Some((AnomalyKind::Phantom, sentence, Vec::new()))
     }
@@ -172,6 +178,7 @@ fn value_used_twice<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
     value: Option<&Value>,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     let Some(Answer::CasDone) = culprit.answer() else { return None };
     let writes_value = |operation: &Operation| value_after(operation) == Some(value);
@@ -194,10 +201,10 @@ fn value_used_twice<'a>(
     let sentence = format!(
         "lost update of {}: {} and {} both succeeded, at {} and {}, but {reason}",
         culprit.key,
-        excerpts.describe_call(other),
-        excerpts.describe_call(culprit),
-        moment(other.invoked_ns),
-        moment(culprit.invoked_ns),
+        excerpts.describe_call(other, notation),
+        excerpts.describe_call(culprit, notation),
+        notation.moment(other.invoked_ns),
+        notation.moment(culprit.invoked_ns),
     );
     Some((AnomalyKind::LostUpdate, sentence, vec![other]))
 }
@@ -208,6 +215,7 @@ fn stale<'a>(
     culprit: &'a Operation,
     value: Option<&Value>,
     sources: &Sources<'a>,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     let sources_last_ns = sources.last_ns()?;
     let follows_sources = |write: &Operation| write.invoked_ns > sources_last_ns || sources.before.is_empty();
@@ -227,15 +235,17 @@ fn stale<'a>(
     };
     let excerpts = Excerpts::of(&[culprit, write]);
     let description = match value_after(write).flatten() {
-        Some(written) => format!("{} had been acknowledged to {}", excerpts.quoted(written), write.client),
-        None => format!("a delete had been acknowledged to {}", write.client),
+        Some(written) => {
+            format!("{} had been acknowledged to {}", excerpts.quoted(written), notation.client(write.client))
+        }
+        None => format!("a delete had been acknowledged to {}", notation.client(write.client)),
     };
     let sentence = format!(
         "{} of {}: {}, {} after {description}",
         kind.words(),
         culprit.key,
-        excerpts.describe_observation(culprit),
-        span(culprit.invoked_ns - acknowledged_ns),
+        excerpts.describe_observation(culprit, notation),
+        notation.span(culprit.invoked_ns - acknowledged_ns),
     );
     let writer = sources.before.iter().max_by_key(|source| source.answered_ns());
     Some((kind, sentence, [write].into_iter().chain(writer.copied()).collect()))
@@ -247,6 +257,7 @@ fn non_monotonic<'a>(
     culprit: &'a Operation,
     value: Option<&Value>,
     sources: &Sources<'a>,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     let sees = |other: &Operation, same: bool| {
         observed(other).is_some_and(|seen| (seen == value) == same) && other.id != culprit.id
@@ -269,7 +280,8 @@ fn non_monotonic<'a>(
             && other.answered_ns().is_some_and(|ns| ns < culprit.invoked_ns)
     })?;
     let excerpts = Excerpts::of(&[newer, culprit]);
-    let (earlier, later) = (excerpts.describe_observation(newer), excerpts.describe_observation(culprit));
+    let (earlier, later) =
+        (excerpts.describe_observation(newer, notation), excerpts.describe_observation(culprit, notation));
     let sentence = format!("non-monotonic read of {}: {earlier}, and later {later}", culprit.key);
     Some((AnomalyKind::NonMonotonicRead, sentence, [newer].into_iter().chain(first).collect()))
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use crate::check::explain::register::Classification;
 use crate::check::report::AnomalyKind;
-use crate::display::{Excerpts, span};
+use crate::display::{Excerpts, Notation};
 use crate::formats::jepsen::txn;
 use crate::models::tagged::{Seen, after, before};
 use crate::models::{Compare, OpResult, Test, Txn, TxnOp};
@@ -54,17 +54,24 @@ fn ret_of(operation: &Operation) -> Option<&KeyTxnRet> {
 pub(crate) fn classify<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
-    Facts::of(operations).classify(culprit)
+    Facts::of(operations).classify(culprit, notation)
 }
 
 /// Returns every operation that matches a known anomaly, in order of completion.
-pub(crate) fn broken<'a>(operations: &[&'a Operation]) -> Vec<(&'a Operation, Classification<'a>)> {
+pub(crate) fn broken<'a>(
+    operations: &[&'a Operation],
+    notation: &Notation,
+) -> Vec<(&'a Operation, Classification<'a>)> {
     let facts = Facts::of(operations);
     let mut answered: Vec<&Operation> =
         operations.iter().copied().filter(|operation| ret_of(operation).is_some()).collect();
     answered.sort_by_key(|operation| (operation.answered_ns(), operation.id));
-    answered.into_iter().filter_map(|operation| Some((operation, facts.classify(operation)?))).collect()
+    answered
+        .into_iter()
+        .filter_map(|operation| Some((operation, facts.classify(operation, notation)?)))
+        .collect()
 }
 
 /// Indexes over the results on one tag.
@@ -138,16 +145,16 @@ impl<'a> Facts<'a> {
         }
     }
 
-    fn classify(&self, culprit: &'a Operation) -> Option<Classification<'a>> {
+    fn classify(&self, culprit: &'a Operation, notation: &Notation) -> Option<Classification<'a>> {
         let (txn, ret) = (txn_of(culprit)?, ret_of(culprit)?);
         let seen = before(txn, ret);
-        contradicts_itself(culprit, txn, ret, &seen)
-            .or_else(|| self.wrong_total(culprit, txn, ret, &seen))
-            .or_else(|| self.torn(culprit, &seen))
-            .or_else(|| self.phantom(culprit, &seen))
-            .or_else(|| self.duplicate_version(culprit, txn, ret))
-            .or_else(|| self.version_used_twice(culprit, txn, ret))
-            .or_else(|| self.stale(culprit, txn, ret, &seen))
+        contradicts_itself(culprit, txn, ret, &seen, notation)
+            .or_else(|| self.wrong_total(culprit, txn, ret, &seen, notation))
+            .or_else(|| self.torn(culprit, &seen, notation))
+            .or_else(|| self.phantom(culprit, &seen, notation))
+            .or_else(|| self.duplicate_version(culprit, txn, ret, notation))
+            .or_else(|| self.version_used_twice(culprit, txn, ret, notation))
+            .or_else(|| self.stale(culprit, txn, ret, &seen, notation))
     }
 
     /// A read of all accounts found the wrong total.
@@ -157,27 +164,35 @@ impl<'a> Facts<'a> {
         txn: &KeyTxn,
         ret: &KeyTxnRet,
         seen: &BTreeMap<Value, Seen>,
+        notation: &Notation,
     ) -> Option<Classification<'a>> {
         let bank = self.bank.as_ref()?;
         let sum = bank.sum(seen).or_else(|| bank.sum(&after(txn, ret))).filter(|sum| *sum != bank.total)?;
         let torn = self.torn_read(seen);
-        let read = torn.as_ref().map_or_else(String::new, |read| format!("; {}", read.describe()));
+        let read = torn.as_ref().map_or_else(String::new, |read| format!("; {}", read.describe(notation)));
         let accounts = Vec::from_iter(bank.accounts.iter().map(|account| account.as_str())).join(" ");
         let sentence = format!(
             "wrong total on {}: {}, so the accounts sum to {sum} instead of {}{read}",
             culprit.key,
-            describe_observation(culprit, &accounts),
+            describe_observation(culprit, &accounts, notation),
             bank.total,
         );
         Some((AnomalyKind::WrongTotal, sentence, torn.map(|read| read.writer).into_iter().collect()))
     }
 
     /// One write of a transaction was seen and another of it was not.
-    fn torn(&self, culprit: &'a Operation, seen: &BTreeMap<Value, Seen>) -> Option<Classification<'a>> {
+    fn torn(
+        &self,
+        culprit: &'a Operation,
+        seen: &BTreeMap<Value, Seen>,
+        notation: &Notation,
+    ) -> Option<Classification<'a>> {
         let read = self.torn_read(seen)?;
         let keys = format!("{} {}", read.seen, read.missed);
-        let observation = Excerpts::naming(&[culprit, read.writer], &keys).describe_observation(culprit);
-        let sentence = format!("torn transaction on {}: {observation}, so {}", culprit.key, read.describe());
+        let observation =
+            Excerpts::naming(&[culprit, read.writer], &keys).describe_observation(culprit, notation);
+        let sentence =
+            format!("torn transaction on {}: {observation}, so {}", culprit.key, read.describe(notation));
         Some((AnomalyKind::TornTransaction, sentence, vec![read.writer]))
     }
 
@@ -197,7 +212,12 @@ impl<'a> Facts<'a> {
         })
     }
 
-    fn phantom(&self, culprit: &'a Operation, seen: &BTreeMap<Value, Seen>) -> Option<Classification<'a>> {
+    fn phantom(
+        &self,
+        culprit: &'a Operation,
+        seen: &BTreeMap<Value, Seen>,
+        notation: &Notation,
+    ) -> Option<Classification<'a>> {
         let put = self.put.as_ref()?;
         let (key, value) = seen.iter().find_map(|(key, seen)| {
             let (value, _) = seen.as_ref()?;
@@ -207,7 +227,7 @@ impl<'a> Facts<'a> {
         let sentence = format!(
             "phantom on {}: {}, but {} was never written to {key}",
             culprit.key,
-            excerpts.describe_observation(culprit),
+            excerpts.describe_observation(culprit, notation),
             excerpts.quoted(value),
         );
         Some((AnomalyKind::Phantom, sentence, Vec::new()))
@@ -218,6 +238,7 @@ impl<'a> Facts<'a> {
         culprit: &'a Operation,
         txn: &KeyTxn,
         ret: &KeyTxnRet,
+        notation: &Notation,
     ) -> Option<Classification<'a>> {
         created_versions(txn, ret).into_iter().find_map(|(key, version)| {
             let other = *self.writers.get(&(key, version)).filter(|other| other.id != culprit.id)?;
@@ -225,9 +246,9 @@ impl<'a> Facts<'a> {
                 "{} on {}: {}, but both it and transaction {} by {} created version {version} of {key}",
                 AnomalyKind::BrokenClaim,
                 culprit.key,
-                describe_observation(culprit, key),
+                describe_observation(culprit, key, notation),
                 other.id,
-                other.client,
+                notation.client(other.client),
             );
             Some((AnomalyKind::BrokenClaim, sentence, vec![other]))
         })
@@ -239,15 +260,16 @@ impl<'a> Facts<'a> {
         culprit: &'a Operation,
         txn: &KeyTxn,
         ret: &KeyTxnRet,
+        notation: &Notation,
     ) -> Option<Classification<'a>> {
         used(txn, ret).into_iter().find_map(|(key, version)| {
             let other = *self.used.get(&(key, version)).filter(|other| other.id != culprit.id)?;
             let sentence = format!(
                 "wrong transaction on {}: {}, but transaction {} by {} also overwrote version {version} of {key}",
                 culprit.key,
-                describe_observation(culprit, key),
+                describe_observation(culprit, key, notation),
                 other.id,
-                other.client,
+                notation.client(other.client),
             );
             Some((AnomalyKind::WrongTransaction, sentence, vec![other]))
         })
@@ -260,6 +282,7 @@ impl<'a> Facts<'a> {
         txn: &KeyTxn,
         ret: &KeyTxnRet,
         seen: &BTreeMap<Value, Seen>,
+        notation: &Notation,
     ) -> Option<Classification<'a>> {
         let mut observed: Vec<(&Value, Version)> = Vec::new();
         let version_of = |seen: &Seen| match seen {
@@ -289,10 +312,10 @@ impl<'a> Facts<'a> {
                 "{} on {}: {}; {observation}, {} after transaction {} by {} had been acknowledged with version {newer}",
                 kind.words(),
                 culprit.key,
-                Excerpts::naming(&[culprit, other], key).describe_observation(culprit),
-                span(culprit.invoked_ns - ns),
+                Excerpts::naming(&[culprit, other], key).describe_observation(culprit, notation),
+                notation.span(culprit.invoked_ns - ns),
                 other.id,
-                other.client,
+                notation.client(other.client),
             );
             let source = self.writers.get(&(key, version)).filter(|op| ![other.id, culprit.id].contains(&op.id));
             Some((kind, sentence, [other].into_iter().chain(source.copied()).collect()))
@@ -301,8 +324,8 @@ impl<'a> Facts<'a> {
 }
 
 /// Describes the result of a transaction, without leaving out any of `keys`.
-fn describe_observation(operation: &Operation, keys: &str) -> String {
-    Excerpts::naming(&[operation], keys).describe_observation(operation)
+fn describe_observation(operation: &Operation, keys: &str, notation: &Notation) -> String {
+    Excerpts::naming(&[operation], keys).describe_observation(operation, notation)
 }
 
 fn txn_writes(txn: &KeyTxn) -> bool {
@@ -335,9 +358,13 @@ struct TornRead<'a> {
 }
 
 impl TornRead<'_> {
-    fn describe(&self) -> String {
+    fn describe(&self, notation: &Notation) -> String {
         let TornRead { writer, seen, missed } = self;
-        format!("transaction {} by {} is visible on {seen} but not on {missed}", writer.id, writer.client)
+        format!(
+            "transaction {} by {} is visible on {seen} but not on {missed}",
+            writer.id,
+            notation.client(writer.client)
+        )
     }
 }
 
@@ -347,6 +374,7 @@ fn contradicts_itself<'a>(
     txn: &KeyTxn,
     ret: &KeyTxnRet,
     seen: &BTreeMap<Value, Seen>,
+    notation: &Notation,
 ) -> Option<Classification<'a>> {
     let holds = |Compare { key, test }: &Compare<Value, Value>| {
         let seen = seen.get(key)?;
@@ -370,7 +398,7 @@ fn contradicts_itself<'a>(
         let sentence = format!(
             "wrong transaction on {}: {}, but by its own reads the comparison should have {}",
             culprit.key,
-            describe_observation(culprit, &keys),
+            describe_observation(culprit, &keys, notation),
             if ret.succeeded { "failed" } else { "held" },
         );
         (AnomalyKind::WrongTransaction, sentence, Vec::new())

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::check::guarantees::write_order::{Stale, WriteOrder, write_order_of};
 use crate::check::report::{AnomalyKind, Report, Verdict};
+use crate::display::Notation;
 use crate::history::History;
 use crate::operation::{Call, Operation};
 
@@ -135,7 +136,7 @@ impl Tally {
             report.keys.iter().map(|key| (&*key.key, key.verdict)).collect();
         for (key, operations) in &history.by_key() {
             let is_linearizable = verdicts.get(&**key) == Some(&Verdict::Valid);
-            self.add_key(key, operations, is_linearizable);
+            self.add_key(key, operations, is_linearizable, &history.notation);
         }
     }
 
@@ -190,7 +191,13 @@ impl Tally {
         }
     }
 
-    fn add_key(&mut self, key: &Arc<str>, operations: &[&Operation], is_linearizable: bool) {
+    fn add_key(
+        &mut self,
+        key: &Arc<str>,
+        operations: &[&Operation],
+        is_linearizable: bool,
+        notation: &Notation,
+    ) {
         if is_linearizable {
             // Linearizability implies all guarantees, and that no read was stale.
             let is_read =
@@ -203,7 +210,7 @@ impl Tally {
         };
         let (sequential, (sessions, ())) = rayon::join(
             || order.sequential(),
-            || rayon::join(|| order.sessions(), || self.staleness(key, &order)),
+            || rayon::join(|| order.sessions(notation), || self.staleness(key, &order, notation)),
         );
         match sequential {
             GuaranteeStatus::Kept => {}
@@ -233,9 +240,9 @@ impl Tally {
         }
     }
 
-    fn staleness(&mut self, key: &Arc<str>, order: &WriteOrder<'_>) {
+    fn staleness(&mut self, key: &Arc<str>, order: &WriteOrder<'_>, notation: &Notation) {
         self.staleness.reads += order.reads();
-        for Stale { late_ns, writes, sentence } in order.stale() {
+        for Stale { late_ns, writes, sentence } in order.stale(notation) {
             self.staleness.stale += 1;
             self.staleness.worst_writes = self.staleness.worst_writes.max(writes);
             if (late_ns, Some(key)) >= (self.staleness.worst_ns, self.worst_key.as_ref()) {

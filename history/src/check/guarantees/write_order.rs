@@ -6,7 +6,7 @@ use rustc_hash::FxHashMap;
 use crate::check::fast::values::{PREFETCH, Values};
 use crate::check::guarantees::{Guarantee, GuaranteeStatus};
 use crate::cold_sort::ColdSort;
-use crate::display::{Excerpts, describe_call, describe_observation, moment, observed, span};
+use crate::display::{Excerpts, Notation, describe_call, describe_observation, observed};
 use crate::operation::{Answer, Call, ClientId, OpId, Operation};
 
 /// The most newer writes that are counted for one stale read.
@@ -258,7 +258,7 @@ impl WriteOrder<'_> {
     }
 
     /// Returns the violated session guarantees with their descriptions, ordered by client.
-    pub(crate) fn sessions(&self) -> Vec<(ClientId, Guarantee, String)> {
+    pub(crate) fn sessions(&self, notation: &Notation) -> Vec<(ClientId, Guarantee, String)> {
         let mut broken = Vec::new();
         let writer_of = |value: usize| self.writes[value].writer.map(|(client, _)| client);
         // The newest value that each client has read and written, with the position of the operation.
@@ -275,14 +275,18 @@ impl WriteOrder<'_> {
                     else {
                         continue;
                     };
-                    broken.push((client, guarantee, self.after(operation, self.operations[earlier])));
+                    broken.push((
+                        client,
+                        guarantee,
+                        self.after(operation, self.operations[earlier], notation),
+                    ));
                     let writer = writer_of(newer).filter(|_| guarantee == Guarantee::MonotonicReads);
                     // The same client wrote both values, the older one first.
                     if writer.is_some() && writer == writer_of(value) {
                         broken.push((
                             client,
                             Guarantee::MonotonicWrites,
-                            self.after(operation, self.operations[earlier]),
+                            self.after(operation, self.operations[earlier], notation),
                         ));
                     }
                 }
@@ -293,8 +297,9 @@ impl WriteOrder<'_> {
                 let is_newer = written.is_none_or(|(newest, _)| self.is_older(newest, value));
                 if self.is_ordered && !is_newer {
                     let description = format!(
-                        "{} took effect before an earlier write of {client}",
-                        describe_call(operation)
+                        "{} took effect before an earlier write of {}",
+                        describe_call(operation, notation),
+                        notation.client(client)
                     );
                     broken.push((client, Guarantee::MonotonicWrites, description));
                 } else {
@@ -307,19 +312,23 @@ impl WriteOrder<'_> {
     }
 
     /// Describes a violation: `c4 read "a" at 12.550 s, after the write of "b" by c4 at 12.500 s`.
-    fn after(&self, read: &Operation, earlier: &Operation) -> String {
+    fn after(&self, read: &Operation, earlier: &Operation, notation: &Notation) -> String {
         let excerpts = Excerpts::of(&[read, earlier]);
         let description = match earlier.call {
-            Call::Read => excerpts.describe_observation(earlier),
+            Call::Read => excerpts.describe_observation(earlier, notation),
             Call::Write(_) | Call::Append(_) | Call::Cas { .. } | Call::Delete | Call::Txn(_) => {
-                format!("{} at {}", excerpts.describe_call(earlier), moment(earlier.invoked_ns))
+                format!(
+                    "{} at {}",
+                    excerpts.describe_call(earlier, notation),
+                    notation.moment(earlier.invoked_ns)
+                )
             }
         };
-        format!("{} on {}, after {description}", excerpts.describe_observation(read), read.key)
+        format!("{} on {}, after {description}", excerpts.describe_observation(read, notation), read.key)
     }
 
     /// Returns the reads that miss a write acknowledged before their invocation.
-    pub(crate) fn stale(&self) -> Vec<Stale> {
+    pub(crate) fn stale(&self, notation: &Notation) -> Vec<Stale> {
         // The writes by invocation time, and the earliest acknowledgement in each suffix of them.
         let mut by_call: Vec<usize> = (1..self.writes.len()).collect();
         if !self.is_ordered {
@@ -358,9 +367,9 @@ impl WriteOrder<'_> {
             };
             let sentence = format!(
                 "{} on {}, {} after {missed} had been acknowledged",
-                describe_observation(read),
+                describe_observation(read, notation),
                 read.key,
-                span(late_ns)
+                notation.span(late_ns)
             );
             stale.push(Stale { late_ns, writes, sentence });
         }

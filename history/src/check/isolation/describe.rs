@@ -165,7 +165,10 @@ impl Example<'_> {
         });
         Participant {
             id: header.id,
-            process: header.process.map(|process| self.txns.name(process)),
+            process: header.process.and_then(|process| match self.txns.process_names.get(&process) {
+                Some(name) => name.clone(),
+                None => Some(self.txns.name(process)),
+            }),
             status: header.status,
             operations: operations.collect(),
         }

@@ -7,6 +7,8 @@ use std::ops::Range;
 
 use rustc_hash::FxHashMap;
 
+use crate::display::ClientName;
+
 use crate::check::report::Counts;
 
 /// An interned key, value or process name. Valid only for the [`Transactions`] that returned it.
@@ -77,6 +79,8 @@ pub struct Transactions {
     pub(super) initial: Option<Atom>,
     /// The committed transactions that are final reads, each with the node that answered it.
     pub(super) final_reads: FxHashMap<Node, Option<Atom>>,
+    /// The names under which reports show processes, where they differ from their atoms. `None` shows no process.
+    pub(super) process_names: FxHashMap<Atom, Option<String>>,
     key_ids: FxHashMap<Atom, u32>,
     names: Vec<Box<str>>,
     atoms: HashMap<Box<str>, Atom>,
@@ -110,6 +114,12 @@ impl Transactions {
     /// Sets the value that every register holds at first. The default is nil.
     pub fn set_initial(&mut self, value: Atom) {
         self.initial = Some(value);
+    }
+
+    /// Makes reports show a process as the client that it stands for.
+    pub(crate) fn name_process(&mut self, process: Atom, client: &ClientName) {
+        let is_named = client.name.is_some() || client.file.is_some();
+        self.process_names.entry(process).or_insert_with(|| is_named.then(|| client.label()));
     }
 
     /// Starts a transaction. Adding a read or a write before the first one panics.

@@ -13,7 +13,7 @@ use super::findings::{Findings, Kind, describe_observation};
 use super::key::{INITIAL, Key, NEVER, Observation, Origin, Parse, Role, TextId, Update, UpdateId, shifted};
 use crate::check::explain::append::composable_prefix;
 use crate::cold_sort::ColdSort;
-use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, moment, quoted};
+use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, quoted};
 use crate::operation::{ClientId, Operation};
 
 /// Which reads show the state of the system after it has healed.
@@ -170,7 +170,7 @@ impl<'a> Checker<'a> {
                     format!(
                         "{}, although {} had failed",
                         describe(&excerpts),
-                        excerpts.describe_call(refused)
+                        excerpts.describe_call(refused, &key.notation)
                     )
                 });
             }
@@ -186,11 +186,12 @@ impl<'a> Checker<'a> {
             Origin::Parses(parses) if possible_parses(key, seen).next().is_none() => {
                 let source = self.operation(parses[0].newest);
                 self.findings.violation(Kind::FutureRead, [culprit, source], || {
-                    let (excerpts, time) = (Excerpts::of(&[culprit, source]), moment(source.invoked_ns));
+                    let (excerpts, time) =
+                        (Excerpts::of(&[culprit, source]), key.notation.moment(source.invoked_ns));
                     format!(
                         "{}, before {} began at {time}",
                         describe(&excerpts),
-                        excerpts.describe_call(source)
+                        excerpts.describe_call(source, &key.notation)
                     )
                 });
             }
@@ -228,7 +229,10 @@ impl<'a> Checker<'a> {
             if (first..key.updates.len()).find(is_earlier).is_none_or(|update| self.lost.insert(update)) {
                 self.findings.violation(Kind::LostWrite, [later, earlier], || {
                     let excerpts = Excerpts::of(&[earlier, later]);
-                    let (one, other) = (excerpts.describe_call(earlier), excerpts.describe_call(later));
+                    let (one, other) = (
+                        excerpts.describe_call(earlier, &key.notation),
+                        excerpts.describe_call(later, &key.notation),
+                    );
                     format!("on {}, {one} and {other} both succeeded, so one of them was lost", key.name)
                 });
             }
@@ -260,7 +264,7 @@ impl<'a> Checker<'a> {
         let is_older = possible_parses(key, last)
             .all(|parse| self.times_ns(parse, last).all(|time_ns| time_ns < update.invoked_ns));
         self.report_lost(id, last, |excerpts| {
-            let (node, time) = (from_node(last.operation), moment(last.operation.invoked_ns));
+            let (node, time) = (from_node(last.operation), key.notation.moment(last.operation.invoked_ns));
             let read = format!("the final read{node} at {time}");
             match key.texts[last.text].text.map(|value| excerpts.quoted(value)) {
                 _ if update.is_append => format!("but is missing from {read}"),
@@ -298,7 +302,7 @@ impl<'a> Checker<'a> {
                 let excerpts =
                     Excerpts::of(&[one.operation, other.operation, update.unwrap_or(one.operation)]);
                 let difference = update.map_or_else(String::new, |update| {
-                    format!(", which misses {}", excerpts.describe_call(update))
+                    format!(", which misses {}", excerpts.describe_call(update, &key.notation))
                 });
                 let mut reads = [(other, ""), (one, difference.as_str())];
                 reads.cold_sort_by_key(|(read, _)| read.invoked_ns);
@@ -326,14 +330,21 @@ impl<'a> Checker<'a> {
         let proof = std::iter::once_with(|| key.observations.iter().find(is_proof)).flatten();
         let operations = [seen.operation, lost].into_iter().chain(proof.map(|proof| proof.operation));
         self.findings.violation(Kind::LostWrite, operations, || {
-            let seen_at = moment(key.updates[id].effective_ns - 1);
+            let seen_at = key.notation.moment(key.updates[id].effective_ns - 1);
             let timing = match lost.answered_ns() {
-                Some(time_ns) if is_acknowledged => format!("was acknowledged at {}", moment(time_ns)),
+                Some(time_ns) if is_acknowledged => {
+                    format!("was acknowledged at {}", key.notation.moment(time_ns))
+                }
                 Some(_) => format!("was read at {seen_at}, before it was acknowledged"),
                 None => format!("was never acknowledged, yet it was read at {seen_at}"),
             };
             let excerpts = Excerpts::of(&[seen.operation, lost]);
-            format!("on {}, {} {timing}, {}", key.name, excerpts.describe_call(lost), consequence(&excerpts))
+            format!(
+                "on {}, {} {timing}, {}",
+                key.name,
+                excerpts.describe_call(lost, &key.notation),
+                consequence(&excerpts)
+            )
         });
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::key::{Key, Observation, Role};
 use crate::check::report::Verdict;
 use crate::check::{Analysis, Violation};
-use crate::display::{Excerpts, counted, from_node, moment, printable};
+use crate::display::{Excerpts, counted, from_node, printable};
 use crate::operation::Operation;
 
 /// The kinds of violations, the gravest first.
@@ -143,5 +143,10 @@ pub(super) fn describe_observation(key: &Key<'_>, seen: &Observation<'_>, excerp
         (Role::Replaced, Some(value)) => format!("replaced {}", excerpts.quoted(value)),
         (Role::Replaced, None) => "found the key absent and created it".to_owned(),
     };
-    format!("{} {action}{} at {}", operation.client, from_node(operation), moment(operation.invoked_ns))
+    format!(
+        "{} {action}{} at {}",
+        key.notation.client(operation.client),
+        from_node(operation),
+        key.notation.moment(operation.invoked_ns)
+    )
 }

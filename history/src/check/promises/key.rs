@@ -12,6 +12,7 @@ use rayon::prelude::*;
 use rustc_hash::FxHashMap;
 
 use crate::check::Consistency;
+use crate::display::Notation;
 use crate::history::History;
 use crate::models::{OpResult, Test, TxnOp};
 use crate::operation::{Answer, Call, ClientId, KeyTxn, Operation};
@@ -44,6 +45,8 @@ pub(super) struct Key<'a> {
     pub(super) is_approximate: bool,
     /// Whether a write that was read must stay, even if it was never acknowledged.
     pub(super) keeps_read_writes: bool,
+    /// That of the history.
+    pub(super) notation: Notation,
     ids: FxHashMap<&'a str, TextId>,
 }
 
@@ -140,11 +143,16 @@ pub(super) fn keys(history: &History, promise: Consistency) -> Vec<Key<'_>> {
     let groups = Vec::from_iter(history.by_key());
     groups
         .into_par_iter()
-        .flat_map_iter(|(name, operations)| keys_of_group(&name, operations, promise))
+        .flat_map_iter(|(name, operations)| keys_of_group(&name, operations, promise, &history.notation))
         .collect()
 }
 
-fn keys_of_group<'a>(name: &str, mut operations: Vec<&'a Operation>, promise: Consistency) -> Vec<Key<'a>> {
+fn keys_of_group<'a>(
+    name: &str,
+    mut operations: Vec<&'a Operation>,
+    promise: Consistency,
+    notation: &Notation,
+) -> Vec<Key<'a>> {
     operations.sort_by_key(|operation| operation.invoked_ns);
     let mut keys: BTreeMap<&str, Key<'a>> = BTreeMap::new();
     for operation in operations {
@@ -154,7 +162,9 @@ fn keys_of_group<'a>(name: &str, mut operations: Vec<&'a Operation>, promise: Co
         }
     }
     let keeps_read_writes = promise >= Consistency::Durable;
-    keys.into_values().map(|key| Key { keeps_read_writes, ..key }.finish()).collect()
+    keys.into_values()
+        .map(|key| Key { keeps_read_writes, notation: notation.clone(), ..key }.finish())
+        .collect()
 }
 
 /// Adds a transaction as independent operations on its keys.
@@ -256,6 +266,7 @@ impl<'a> Key<'a> {
             observations: Vec::new(),
             texts: vec![Text { writers: vec![INITIAL], ..Text::default() }],
             is_approximate: false,
+            notation: Notation::default(),
             keeps_read_writes: true,
             ids: FxHashMap::default(),
         }

@@ -318,7 +318,7 @@ fn subhistory(history: &History, is_selected: impl Fn(&Operation) -> bool) -> Hi
             operations.push(operation.clone());
         }
     }
-    History { operations }
+    History { operations, notation: history.notation.clone() }
 }
 
 /// Returns whether a linearization is found within the budget.

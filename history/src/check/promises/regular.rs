@@ -18,7 +18,7 @@ use std::cmp::Reverse;
 use super::durable;
 use super::findings::{Findings, Kind, describe_observation};
 use super::key::{INITIAL, Key, NEVER, Observation, Origin, Update};
-use crate::display::{Excerpts, moment};
+use crate::display::Excerpts;
 use crate::operation::Operation;
 
 /// Checks a key that breaks no rule of [`durable`], so that each value which was read has a write.
@@ -112,8 +112,8 @@ fn report_stale_read(key: &Key<'_>, read: &Observation<'_>, missed: &Update<'_>,
     findings.violation(Kind::StaleRead, [read.operation, write].into_iter().chain(source), || {
         let excerpts = Excerpts::of(&[read.operation, write]);
         let seen = describe_observation(key, read, &excerpts);
-        let call = excerpts.describe_call(write);
-        let time = moment(write.answered_ns().expect("only an acknowledged write binds a read"));
+        let call = excerpts.describe_call(write, &key.notation);
+        let time = key.notation.moment(write.answered_ns().expect("only an acknowledged write binds a read"));
         format!("on {}, {seen}, which misses {call}, although that was acknowledged at {time}", key.name)
     });
 }
@@ -130,9 +130,9 @@ fn report_conflict(key: &Key<'_>, conflict: &Conflict<'_>, findings: &mut Findin
              the later one",
             key.name,
             describe_observation(key, earlier, &excerpts),
-            excerpts.describe_call(later_source),
+            excerpts.describe_call(later_source, &key.notation),
             describe_observation(key, later, &excerpts),
-            excerpts.describe_call(earlier_source),
+            excerpts.describe_call(earlier_source, &key.notation),
         )
     });
 }

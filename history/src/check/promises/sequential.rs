@@ -18,7 +18,7 @@ use super::key::{Key, NEVER, Origin, Role, TextId, shifted};
 use super::schedule::{Failure, Mode, Node, Problem, Requirement, Step, Version, VersionId, schedule};
 use crate::check::Budget;
 use crate::cold_sort::ColdSort;
-use crate::display::{Excerpts, describe_call, observed};
+use crate::display::{Excerpts, Notation, describe_call, observed};
 use crate::history::History;
 use crate::operation::{Answer, Call, ClientId, OpId, Operation};
 
@@ -41,6 +41,7 @@ pub(super) fn check(
 ) -> Result<(), String> {
     let deadline = Instant::now() + budget.time.min(Duration::from_secs(365 * 24 * 3600));
     let operations = history.operations.as_slice();
+    let notation = &history.notation;
     let mut report = |nodes: &[Node], claim: &str| {
         let cited = nodes.iter().take(CITED_MAX).map(|&node| &operations[node]);
         findings.violation(Kind::NotSequential, cited, || claim.to_owned());
@@ -48,7 +49,7 @@ pub(super) fn check(
     };
     let problem = match Builder::build(operations, keys) {
         Ok(problem) => problem,
-        Err(nodes) => return report(&nodes, &contradiction(operations, &nodes)),
+        Err(nodes) => return report(&nodes, &contradiction(operations, &nodes, notation)),
     };
     match schedule(&problem, Mode::Refute, deadline) {
         Ok(order) if is_legal(operations, &problem, &order) => return Ok(()),
@@ -66,7 +67,8 @@ pub(super) fn check(
             let nodes = [witness(one), witness(other), one, other];
             let (one, other) = (&operations[one], &operations[other]);
             let excerpts = Excerpts::of(&[one, other]);
-            let (key, one, other) = (&one.key, excerpts.describe_call(one), excerpts.describe_call(other));
+            let (key, one, other) =
+                (&one.key, excerpts.describe_call(one, notation), excerpts.describe_call(other, notation));
             return report(
                 &nodes,
                 &format!("on {key}, {one} and {other} were both applied to the same value"),
@@ -83,14 +85,14 @@ pub(super) fn check(
                 (observed(operation).is_some(), operation.answered_ns())
             });
             nodes[..=culprit.unwrap_or(0)].rotate_right(1);
-            return report(&nodes, &impossible(operations, &nodes));
+            return report(&nodes, &impossible(operations, &nodes, notation));
         }
         Err(_) => {}
     }
     match exhaustive::search(operations, budget.memory_bytes, deadline) {
         Outcome::Order => Ok(()),
         Outcome::Stuck(nodes) => {
-            let stuck = describe(operations, &nodes);
+            let stuck = describe(operations, &nodes, notation);
             report(
                 &nodes,
                 &format!("no single order explains all results, and the longest stops before this: {stuck}"),
@@ -322,30 +324,30 @@ fn shorten(operations: &[Operation], mut cycle: Vec<Node>) -> Vec<Node> {
     short
 }
 
-fn contradiction(operations: &[Operation], nodes: &[Node]) -> String {
+fn contradiction(operations: &[Operation], nodes: &[Node], notation: &Notation) -> String {
     match nodes {
         [one, other, append] => format!(
             "{} was applied to two different values: {}",
-            describe_call(&operations[*append]),
-            describe(operations, &[*one, *other])
+            describe_call(&operations[*append], notation),
+            describe(operations, &[*one, *other], notation)
         ),
         _ => {
             let cas = &operations[nodes[0]];
             format!(
                 "on {}, {} failed, although it found the value that it expected",
                 cas.key,
-                describe_call(cas)
+                describe_call(cas, notation)
             )
         }
     }
 }
 
-fn impossible(operations: &[Operation], nodes: &[Node]) -> String {
-    format!("no single order explains what these clients saw: {}", describe(operations, nodes))
+fn impossible(operations: &[Operation], nodes: &[Node], notation: &Notation) -> String {
+    format!("no single order explains what these clients saw: {}", describe(operations, nodes, notation))
 }
 
 /// Describes operations client by client: `c0 wrote "1" to x, then read nothing from y; c1 …`.
-fn describe(operations: &[Operation], nodes: &[Node]) -> String {
+fn describe(operations: &[Operation], nodes: &[Node], notation: &Notation) -> String {
     let mut nodes = nodes.to_vec();
     let mut seen = rustc_hash::FxHashSet::default();
     nodes.retain(|&node| seen.insert(node));
@@ -357,7 +359,7 @@ fn describe(operations: &[Operation], nodes: &[Node]) -> String {
         .map(|nodes| {
             let actions: Vec<String> =
                 nodes.iter().map(|&node| action(&operations[node], &excerpts)).collect();
-            format!("{} {}", operations[nodes[0]].client, actions.join(", then "))
+            format!("{} {}", notation.client(operations[nodes[0]].client), actions.join(", then "))
         })
         .collect();
     clauses.extend((omitted > 0).then(|| format!("and {omitted} more")));

@@ -11,7 +11,7 @@ use super::findings::{Findings, Kind, describe_observation};
 use super::key::{ABSENT, INITIAL, Key, NEVER, Observation, Origin, Parse, Parser, Role, TextId};
 use crate::check::decide::{Decision, by_time, map_positions};
 use crate::check::problem::at_the_end;
-use crate::display::{Excerpts, moment, printable};
+use crate::display::{Excerpts, printable};
 use crate::linear::{self, Entry, Limit, Limits, Model};
 use crate::operation::{Answer, Call, Claim, ClientId, OpId, Operation, Outcome, Value};
 
@@ -45,7 +45,11 @@ pub(super) fn check<'a>(
         let (culprit, excerpts) = (cited[0], Excerpts::of(&cited));
         let result = match key.observations.iter().find(|seen| seen.operation.id == culprit.id) {
             Some(seen) => format!("that {}", describe_observation(key, seen, &excerpts)),
-            None => format!("{} at {}", excerpts.describe_call(culprit), moment(culprit.invoked_ns)),
+            None => format!(
+                "{} at {}",
+                excerpts.describe_call(culprit, &key.notation),
+                key.notation.moment(culprit.invoked_ns)
+            ),
         };
         format!("on {}, no order that keeps all the writes explains {result}", key.name)
     });

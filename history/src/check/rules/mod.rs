@@ -38,14 +38,14 @@ use self::keyed::Keyed;
 use self::unanswered::Unanswered;
 use super::report::{Counts, Verdict};
 use super::{Analysis, Budget, CheckError, Consistency, Interim, Pipeline};
-use crate::display::{Excerpts, Status, counted, is_or_are, moment};
+use crate::display::{Excerpts, Notation, Status, counted, is_or_are};
 use crate::formats::jepsen::keyless::Keyless;
 use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::{Form, FormatError, Input, Remarks};
 use crate::history::History;
 use crate::models::ModelKind;
-use crate::operation::{Answer, Call, Claim, Outcome};
+use crate::operation::{Answer, Call, Claim, ClientId, Outcome};
 
 /// How a check treats the anomalies that Maelstrom does not look for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -242,6 +242,7 @@ struct Witness {
     returned_ns: u64,
     /// Whether it ran after all faults had ended and the system had had time to converge.
     is_final: bool,
+    notation: Notation,
 }
 
 impl Witness {
@@ -260,6 +261,7 @@ impl Witness {
             invoked_ns: op.invoked_ns.unwrap_or_default(),
             returned_ns: op.ok().and(op.returned_ns).unwrap_or(u64::MAX),
             is_final: op.final_mark == Some(true),
+            notation: op.notation.clone(),
         }
     }
 
@@ -285,7 +287,8 @@ impl Witness {
 impl fmt::Display for Witness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let node = self.node.as_ref().map_or_else(String::new, |node| format!(" on {node}"));
-        write!(f, "#{} (c{}{node} at {})", self.id, self.client, moment(self.invoked_ns))
+        let client = self.notation.client(ClientId(self.client));
+        write!(f, "#{} ({client}{node} at {})", self.id, self.notation.moment(self.invoked_ns))
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::io::Read;
 
+use crate::formats::TimeStyle;
 use crate::formats::columns::{Columns, Role};
 use crate::formats::edn::parser::Syntax;
 use crate::formats::edn::stream::Forms;
@@ -30,6 +31,8 @@ pub(crate) struct Dialect {
     pub(crate) stated_unit: Option<Unit>,
     /// The unit that the fractions suggest.
     pub(crate) implied_unit: Option<Unit>,
+    /// The first times.
+    stamps: Vec<Stamp>,
     /// Whether the first entries are intact and have no times.
     pub(crate) is_timeless: bool,
 }
@@ -79,7 +82,8 @@ impl Dialect {
             }
             if role == Role::Time {
                 let stamps = entries.iter().filter_map(|entry| Stamp::of_form(entry.get(in_file)).ok());
-                dialect.implied_unit = stamps.filter_map(Stamp::implied_unit).min();
+                dialect.stamps = stamps.collect();
+                dialect.implied_unit = dialect.stamps.iter().copied().filter_map(Stamp::implied_unit).min();
                 dialect.stated_unit = columns.unit_of(in_file);
                 dialect.is_timeless = false;
             }
@@ -100,6 +104,12 @@ impl Dialect {
 
     pub(super) fn has_jepsens_names(&self) -> bool {
         self.renamed.is_empty()
+    }
+
+    /// Returns the way in which the first times are written.
+    pub(crate) fn time_style(&self) -> Option<TimeStyle> {
+        let styles = self.stamps.iter().filter_map(|stamp| stamp.style(self.stated_unit, self.implied_unit));
+        styles.min_by_key(|style| style.decimals)
     }
 
     pub(super) fn unit(&self) -> Option<Unit> {

@@ -47,6 +47,7 @@ use std::io::Read;
 use super::edn::parser::Syntax;
 use super::edn::stream::Forms;
 use super::error::ParseError;
+use super::legend::Legend;
 use super::{Form, Format};
 use dialect::Dialect;
 use line::Line;
@@ -64,6 +65,11 @@ pub(crate) trait Lines {
     /// Returns warnings about the file. Complete only at the end.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Takes the description of the times and the clients, if messages are to write them as the file does.
+    fn take_legend(&mut self) -> Option<Legend> {
+        None
     }
 
     /// Whether the lines were sorted by their times, so that equal times are concurrent.

@@ -12,11 +12,13 @@ use super::Lines;
 use super::layout::{Layout, Values, tuple};
 use super::line::{CLIENT_FIELD, FOUND_FIELD, Function, ID_FIELD, Kind, Line, is_nemesis};
 use crate::cold_sort::ColdSort;
-use crate::display::{Status, moment};
+use crate::display::{Notation, Status, moment};
 use crate::formats::edn::value::Form;
 use crate::formats::error::{ParseError, Place};
+use crate::formats::legend::{Legend, NamedProcess};
 use crate::formats::record::FaultNote;
 use crate::formats::source::Caveats;
+use crate::operation::ClientId;
 
 /// The gap between two lines without timestamps, wide enough to draw.
 const STEP_NS: u64 = 1_000_000;
@@ -48,6 +50,8 @@ pub(crate) struct Op {
     pub(crate) final_mark: Option<bool>,
     /// The line of the invocation without its function and value, if the functions have no known meaning.
     pub(crate) invocation: Option<Box<Line>>,
+    /// That of its history.
+    pub(crate) notation: Notation,
     node: Option<Form>,
     has_value: bool,
     has_tuple: bool,
@@ -85,6 +89,12 @@ impl Op {
     /// Returns the node of its completion, or else that of its invocation.
     pub(crate) fn node(&self) -> Option<Cow<'_, str>> {
         self.node.as_ref().map(|node| node.name().map_or_else(|| node.to_value().into(), Cow::from))
+    }
+
+    /// Names it in a sentence: `#7 (c3 at 1.200 s)`.
+    pub(crate) fn cite(&self, invoked_ns: u64) -> String {
+        let client = self.notation.client(ClientId(self.client));
+        format!("#{} ({client} at {})", self.id, self.notation.moment(invoked_ns))
     }
 
     /// Returns the result of a successful operation.
@@ -131,6 +141,9 @@ pub(crate) struct Matcher {
     pending: FxHashMap<u32, Box<Op>>,
     completed: Option<Box<Op>>,
     names: BTreeMap<String, u32>,
+    /// The numbers of the named processes that the legend lists, whether or not they have occurred.
+    reserved: FxHashMap<String, u32>,
+    notation: Notation,
     next_id: u64,
     /// Whether a pair has been interpreted, so that it is too late to change the layout.
     has_seen_pair: bool,
@@ -144,7 +157,9 @@ pub(crate) struct Matcher {
 }
 
 impl Matcher {
-    pub(crate) fn new(lines: Box<dyn Lines>, rules: Rules) -> Self {
+    pub(crate) fn new(mut lines: Box<dyn Lines>, rules: Rules) -> Self {
+        let mut reserved = FxHashMap::default();
+        let notation = lines.take_legend().map(|legend| notation(legend, &mut reserved)).unwrap_or_default();
         let clock = Clock { keeps_ties: lines.follow_times(), ..Clock::default() };
         Matcher {
             lines,
@@ -153,6 +168,8 @@ impl Matcher {
             pending: FxHashMap::default(),
             completed: None,
             names: BTreeMap::new(),
+            reserved,
+            notation,
             next_id: 0,
             has_seen_pair: false,
             clock,
@@ -193,7 +210,7 @@ impl Matcher {
                 .contradictions
                 .describe("timestamps contradict the order of the lines, and the verdict follows the lines"),
             ambiguity.map(str::to_owned),
-            (!names.is_empty())
+            (!names.is_empty() && !self.notation.follows_file())
                 .then(|| format!("named processes are checked as clients: {}", names.join(", "))),
             self.overridden
                 .describe("the value of an :ok differs from that of its invocation, and replaces it"),
@@ -206,6 +223,7 @@ impl Matcher {
         Caveats {
             omitted: self.omitted(),
             written_times: self.clock.adjusted.clone(),
+            notation: self.notation.clone(),
             final_times: self.final_times.iter().copied().collect(),
             ..Caveats::default()
         }
@@ -291,9 +309,8 @@ impl Matcher {
     /// Returns the number of the line's process, or `None` if the line is not a client's.
     fn process(&mut self, function: Function) -> Option<u32> {
         let Line { process, f, kind, .. } = &self.line;
-        let number = process.integer().and_then(|number| u32::try_from(number).ok());
-        if number.is_some_and(|number| number < FIRST_NAMED) {
-            return number;
+        if let Some(number) = own_number(process) {
+            return Some(number);
         }
         // Without processes, a completion belongs to the one pending invocation of its function.
         let name = if process.is_nil() { format!("nil {f}") } else { process.to_string() };
@@ -311,7 +328,8 @@ impl Matcher {
             Function::Other => known.is_some() || process.name().is_none(),
             _ => true,
         };
-        let next = FIRST_NAMED.saturating_add(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
+        let next = self.reserved.get(&name).copied();
+        let next = next.unwrap_or_else(|| named_number(self.reserved.len() + self.names.len()));
         is_client.then(|| *self.names.entry(name).or_insert(next))
     }
 
@@ -349,6 +367,7 @@ impl Matcher {
             place: line.place,
             is_amended: false,
             final_mark: None,
+            notation: self.notation.clone(),
             node: line.take("node"),
             invocation: self.rules.is_untyped.then(|| Box::new(line.clone())),
             has_value,
@@ -418,6 +437,28 @@ impl Matcher {
         }
         Ok(())
     }
+}
+
+/// Returns the number of a process that keeps the one it has.
+fn own_number(process: &Form) -> Option<u32> {
+    u32::try_from(process.integer()?).ok().filter(|number| *number < FIRST_NAMED)
+}
+
+/// Returns the number of the named process that follows `earlier` others.
+fn named_number(earlier: usize) -> u32 {
+    FIRST_NAMED.saturating_add(u32::try_from(earlier).unwrap_or(u32::MAX))
+}
+
+/// Numbers the processes of a legend in advance, because a checker may cite an operation as soon as it is read.
+fn notation(legend: Legend, reserved: &mut FxHashMap<String, u32>) -> Notation {
+    let mut clients = FxHashMap::default();
+    for NamedProcess { process, client } in legend.processes {
+        let next = named_number(reserved.len());
+        let number =
+            own_number(&process).unwrap_or_else(|| *reserved.entry(process.to_string()).or_insert(next));
+        clients.insert(ClientId(number), client);
+    }
+    Notation::of_file(legend.times, clients)
 }
 
 /// Whether the value of an `:ok` is `false` or `[key false]`, for an operation whose condition may not hold.

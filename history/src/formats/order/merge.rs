@@ -2,6 +2,8 @@
 //!
 //! The clients of different files are different, even if they have the same name.
 
+use std::path::Path;
+
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::survey::Processes;
@@ -10,6 +12,7 @@ use crate::formats::Form;
 use crate::formats::error::{ParseError, Place};
 use crate::formats::jepsen::Lines;
 use crate::formats::jepsen::line::{CLIENT_FIELD, ID_FIELD, Kind, Line, is_nemesis};
+use crate::formats::legend::{Legend, MergedLegend};
 
 /// Collects the lines of files.
 #[derive(Default)]
@@ -18,6 +21,7 @@ pub(crate) struct Merge {
     moments: Vec<Moment>,
     /// The name of each process of all files so far, by its number.
     names: Vec<Form>,
+    legend: Option<MergedLegend>,
     omitted: Vec<String>,
     warnings: Vec<String>,
 }
@@ -28,6 +32,7 @@ pub(crate) struct Merged {
     moments: std::vec::IntoIter<Moment>,
     omitted: Vec<String>,
     warnings: Vec<String>,
+    legend: Option<Legend>,
 }
 
 impl Merge {
@@ -78,6 +83,15 @@ impl Merge {
         Ok(())
     }
 
+    /// Notes how the file that was added last writes its times and its clients.
+    pub(crate) fn describe_file(&mut self, path: &Path, legend: &Legend) {
+        let merged = self.legend.get_or_insert_default();
+        let first_process = merged.processes();
+        let first_moment = self.moments.partition_point(|moment| (moment.process as usize) < first_process);
+        let times_ns = self.moments[first_moment..].iter().map(|moment| moment.time_ns);
+        merged.add(path, legend, times_ns, &self.names[first_process..]);
+    }
+
     pub(crate) fn warn(&mut self, warning: &str) {
         if !self.warnings.iter().any(|earlier| earlier == warning) {
             self.warnings.push(warning.to_owned());
@@ -90,8 +104,9 @@ impl Merge {
             return Err(ParseError::at(place, distant.describe(), DistantTimes::HINT));
         }
         self.rename_namesakes();
+        let legend = self.legend.take().map(|legend| legend.finish(&self.names));
         let Merge { lines, moments, omitted, warnings, .. } = self;
-        Ok(Merged { lines, moments: moments.into_iter(), omitted, warnings })
+        Ok(Merged { lines, moments: moments.into_iter(), omitted, warnings, legend })
     }
 
     /// Gives an unused number to each client that has no name, or that of an earlier one.
@@ -103,6 +118,11 @@ impl Merge {
             if name.is_nil() || (!is_nemesis(name) && !taken.insert(name)) {
                 fresh = fresh.wrapping_add(1);
                 *number = Some(fresh);
+            }
+        }
+        for (name, number) in self.names.iter_mut().zip(&numbers) {
+            if let Some(number) = *number {
+                *name = Form::Int(number);
             }
         }
         for moment in &self.moments {
@@ -126,6 +146,10 @@ impl Lines for Merged {
 
     fn warnings(&self) -> Vec<String> {
         self.warnings.clone()
+    }
+
+    fn take_legend(&mut self) -> Option<Legend> {
+        self.legend.take()
     }
 
     fn follow_times(&self) -> bool {

@@ -15,6 +15,8 @@ use crate::formats::jepsen::line::Kind;
 pub(super) struct Clients {
     /// The name of each process, by its number.
     pub(super) processes: Vec<Form>,
+    /// The client that each process stands for.
+    pub(super) owners: Vec<u32>,
     pub(super) warning: Option<String>,
 }
 
@@ -45,6 +47,7 @@ impl Clients {
         }
 
         let mut processes = names.to_vec();
+        let mut owners = Vec::from_iter((0..).take(names.len()));
         let mut fresh = names.iter().filter_map(Form::integer).max().unwrap_or(-1);
         let mut next_name = || {
             fresh = fresh.wrapping_add(1);
@@ -63,6 +66,7 @@ impl Clients {
                     busy.pop();
                 }
                 Some(_) => {
+                    owners.push(operation.client);
                     operation.client = u32::try_from(processes.len()).unwrap_or(u32::MAX);
                     processes.push(next_name());
                 }
@@ -75,6 +79,6 @@ impl Clients {
         let warning = divided.map(|(name, _)| {
             format!("client {name} has overlapping operations, so it counts as several clients")
         });
-        Clients { processes, warning }
+        Clients { processes, owners, warning }
     }
 }

@@ -25,6 +25,7 @@ use super::Form;
 use super::error::ParseError;
 use super::jepsen::Lines;
 use super::jepsen::line::{Kind, Line};
+use super::legend::Legend;
 use super::order::{self, DistantTimes, Moment};
 
 /// The operations of a file, as a source of lines.
@@ -35,6 +36,7 @@ pub(super) struct Table {
     functions: Vec<Form>,
     processes: Vec<Form>,
     clients: Vec<Form>,
+    legend: Option<Legend>,
     omitted: Option<String>,
     warnings: Vec<String>,
 }
@@ -113,6 +115,12 @@ impl Table {
             operations,
             moments: moments.into_iter(),
             functions: decoder.function_names(),
+            legend: Some(Legend::of_table(
+                decoder.times,
+                &clients.processes,
+                &clients.owners,
+                &decoder.clients.forms,
+            )),
             processes: clients.processes,
             clients: decoder.clients.forms,
             omitted: rows.omitted(),
@@ -156,6 +164,10 @@ impl Lines for Table {
 
     fn warnings(&self) -> Vec<String> {
         self.warnings.clone()
+    }
+
+    fn take_legend(&mut self) -> Option<Legend> {
+        self.legend.take()
     }
 
     fn follow_times(&self) -> bool {

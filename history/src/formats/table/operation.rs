@@ -8,11 +8,11 @@ use super::porcupine::Structs;
 use super::row::Row;
 use super::status::{self, Statuses};
 use super::{Audience, Schema};
-use crate::formats::Form;
 use crate::formats::columns::{Columns, Role, simplified};
 use crate::formats::error::Place;
 use crate::formats::jepsen::line::{Function, Kind};
 use crate::formats::time::Stamp;
+use crate::formats::{Form, WrittenTimes};
 
 pub(super) struct Operation {
     pub(super) place: Place,
@@ -42,6 +42,7 @@ pub(super) struct Decoder {
     audience: Audience,
     pub(super) clients: Numbering,
     pub(super) statuses: Statuses,
+    pub(super) times: WrittenTimes,
     codes: Numbering,
     /// The function for each of the `codes`.
     functions: Vec<NamedFunction>,
@@ -71,6 +72,7 @@ impl Decoder {
             audience,
             clients: Numbering::default(),
             statuses: Statuses::default(),
+            times: WrittenTimes::default(),
             codes: Numbering::default(),
             functions: Vec::new(),
             structs: Structs::default(),
@@ -195,9 +197,15 @@ impl Decoder {
                     .to_owned(),
             );
         }
+        self.times.note(call_ns, schema.time_style(Role::Call, row.called));
+        if let Some(return_ns) = return_ns {
+            self.times.note(return_ns, schema.time_style(Role::Return, row.returned));
+        }
         match return_ns {
             Some(return_ns) if return_ns < call_ns => Err(format!(
-                "the times cannot be trusted: the operation returns at {return_ns} ns, before its call at {call_ns} ns"
+                "the times cannot be trusted: the operation returns at {}, before its call at {}",
+                self.times.format(return_ns),
+                self.times.format(call_ns)
             )),
             _ => Ok((call_ns, return_ns)),
         }

@@ -7,10 +7,10 @@ use super::csv::Header;
 use super::operation::function_of;
 use super::row::Row;
 use super::{rows, status};
-use crate::formats::Form;
 use crate::formats::columns::{Columns, Role};
 use crate::formats::error::{ParseError, Place};
 use crate::formats::time::{Stamp, Unit};
+use crate::formats::{Form, TimeStyle};
 
 /// The most columns of a file. A program that uses its keys as the names of fields gets an error.
 const COLUMNS_MAX: usize = 1024;
@@ -136,6 +136,12 @@ impl Schema {
         let stated = if role == Role::Call { self.call_unit } else { self.return_unit };
         let time_ns = stamp.to_ns(stated.or(self.implied_unit));
         time_ns.map_err(|detail| format!("`{}` {detail}", self.name(role).unwrap_or_default()))
+    }
+
+    /// Returns the way in which such a time is written.
+    #[inline]
+    pub(super) fn time_style(&self, role: Role, stamp: Stamp) -> Option<TimeStyle> {
+        stamp.style(if role == Role::Call { self.call_unit } else { self.return_unit }, self.implied_unit)
     }
 
     /// Names the columns without a meaning, since one of them may be the key or the status.

@@ -87,7 +87,7 @@ impl Simulation {
             let outcome = Outcome::Ok(Answer::Value(store.value(key, store.updates)), Claim::default());
             store.push(999, key, Call::Read, now_ns).returned = Some((now_ns + 1, outcome));
         }
-        History { operations: store.operations }
+        History::new(store.operations)
     }
 
     fn push(&mut self, client: u32, key: usize, call: Call, invoked_ns: u64) -> &mut Operation {

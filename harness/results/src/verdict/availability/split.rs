@@ -95,7 +95,7 @@ mod tests {
                 node: None,
             }
         };
-        let history = History { operations: (0..1_000).map(operation).collect() };
+        let history = History::new((0..1_000).map(operation).collect());
         let at = |ns| {
             vec![Evidence {
                 asked_ns: ns,

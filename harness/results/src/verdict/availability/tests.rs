@@ -77,7 +77,7 @@ impl Builder {
         };
         let spans: Vec<FaultSpan> = faults.iter().enumerate().map(span).collect();
         let mut logs = RequestLog::default();
-        logs.add(&History { operations: self.operations }, SHARDS);
+        logs.add(&History::new(self.operations), SHARDS);
         logs.around(&spans, (0, 20_000 * MS))
     }
 
@@ -241,7 +241,7 @@ fn logs_of_parts_can_be_joined() {
     let mut logs = [RequestLog::default(), RequestLog::default()];
     for operation in parts.operations {
         let of_part = usize::try_from(operation.id.0 % 2).expect("0 or 1");
-        logs[of_part].add(&History { operations: vec![operation] }, SHARDS);
+        logs[of_part].add(&History::new(vec![operation]), SHARDS);
     }
     let [mut first, second] = logs;
     first.join(second);
