@@ -9,10 +9,13 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::jepsen::line::Line;
-use super::jepsen::operations::Step;
+use super::jepsen::operations::{Op, Step};
 use super::{Caveats, Form, Format, FormatError, Input, Place};
 use crate::check::Pipeline;
 use crate::display::printable;
+
+/// A row that starts further right than any indentation shares its line, as in a JSON array without line breaks.
+const INDENTED_COLUMN_MAX: usize = 32;
 
 /// Where the operations of a history are in its file. It is empty for Ordeal's formats, whose files have the ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,6 +35,9 @@ pub struct Origin {
     pub invoked: Option<u64>,
     /// That of the completion.
     pub completed: Option<u64>,
+    /// The byte of the line at which its row starts, if the line has earlier rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub column: Option<usize>,
     /// The file, if the history has several. It must be escaped before it is shown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<Arc<str>>,
@@ -69,6 +75,8 @@ impl EntryNumbers {
     pub(super) fn note(&mut self, step: &Step<'_>, number: Option<u64>) {
         let number = number.and_then(|number| u32::try_from(number).ok()).unwrap_or(u32::MAX);
         match step {
+            // There is no room for its column, so the list ends here.
+            Step::Invoke(op) if shared_line_column(op).is_some() => {}
             Step::Invoke(op) if op.id == self.operations.len() as u64 => {
                 self.operations.push(PackedOrigin { invoked: number, completed: u32::MAX });
             }
@@ -95,7 +103,11 @@ impl Origins {
             }
             origins.by_id.insert(
                 id,
-                Origin { invoked: Some(invoked.into()), completed: Some(completed.into()), file: None },
+                Origin {
+                    invoked: Some(invoked.into()),
+                    completed: Some(completed.into()),
+                    ..Origin::default()
+                },
             );
         }
         Some(origins)
@@ -125,10 +137,13 @@ impl Origins {
     /// Describes the entries of an operation, as in `:index 700→701` or `line 3 of b.csv`.
     #[must_use]
     pub fn describe(&self, id: u64) -> Option<String> {
-        let Origin { invoked, completed, file } = self.by_id.get(&id)?;
+        let Origin { invoked, completed, column, file } = self.by_id.get(&id)?;
         let mut numbers = Vec::from_iter(invoked.iter().chain(completed).map(u64::to_string));
         numbers.dedup();
-        let entries = format!("{} {}", self.unit(), numbers.join("→"));
+        let mut entries = format!("{} {}", self.unit(), numbers.join("→"));
+        if let Some(column) = column {
+            entries += &format!(" at column {column}");
+        }
         match file {
             None if numbers.is_empty() => None,
             None => Some(entries),
@@ -182,6 +197,7 @@ fn scan(
         }
         let (origin, key) = found.entry(op.id).or_default();
         *key = op.key.as_ref().filter(|_| has_initial_writes).map(Form::to_value);
+        origin.column = shared_line_column(op);
         origin.file = part.map(|part| Arc::clone(&part.name));
         if let Step::Invoke(_) = step {
             origin.invoked = number;
@@ -197,6 +213,16 @@ fn scan(
         (id + keys.len() as u64, origin)
     });
     Ok(Origins { has_indices: numbers.has_indices.unwrap_or_default(), by_id: by_id.collect() })
+}
+
+/// Returns the column of a table's row that shares its line with an earlier one.
+fn shared_line_column(op: &Op) -> Option<usize> {
+    match op.place {
+        Place::Text { column, .. } if column > INDENTED_COLUMN_MAX && op.notation.follows_file() => {
+            Some(column)
+        }
+        _ => None,
+    }
 }
 
 fn number(line: &Line, has_indices: bool) -> Option<u64> {

@@ -154,3 +154,14 @@ fn merged_files_keep_their_clients_units_and_lines() {
         assert_eq!(origins.describe(2), Some(format!("{lines} of {second}")));
     }
 }
+
+#[test]
+fn rows_that_share_a_line_have_their_columns() {
+    let text = r#"[{"op":"put","value":"a","start":1,"end":2},{"op":"get","value":"b","start":3,"end":4}]"#;
+    let files = file(text);
+    let pipeline = pipeline(&files, "key-value");
+    let origins = Origins::read(&pipeline, u64::MAX).unwrap();
+    let column = text.rfind('{').unwrap() + 1;
+    assert_eq!(origins.describe(1), Some(format!("line 1 at column {column}")));
+    assert_eq!(Origins::noted(&pipeline.load().unwrap().1, &[1]), None, "loading notes no columns");
+}
