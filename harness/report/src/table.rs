@@ -81,7 +81,9 @@ pub(super) struct Node {
 
 #[derive(Serialize)]
 pub(super) struct Client {
+    /// Its text in a column, and in a sentence.
     pub label: String,
+    pub phrase: String,
     /// What it answers to in a filter. Empty if the file has no name for it.
     pub name: String,
 }
@@ -122,6 +124,7 @@ impl Table {
             if let Some(client) = notation.client_name(id) {
                 table.clients.entry(facts.client).or_insert_with(|| Client {
                     label: notation.client_label(id),
+                    phrase: notation.client(id),
                     name: head(client.text().unwrap_or_default(), NAME_CHARS),
                 });
             }

@@ -37,7 +37,7 @@
  * @property {boolean} isLogical Whether times count steps.
  * @property {TimeStyle | null} timeStyle Null for Ordeal's own.
  * @property {number} resolutionNs The step of the clock.
- * @property {Record<number, { label: string, name: string }>} clients Those that a file names, by their numbers.
+ * @property {Record<number, { label: string, phrase: string, name: string }>} clients Those that a file names, by their numbers.
  * @property {string} originUnit
  * @property {string[]} files
  * @property {Columns} ops
@@ -172,6 +172,14 @@ export class History {
   client(op) {
     const number = this.ops.client[op];
     return this.data.clients[number]?.label ?? `c${number}`;
+  }
+
+  /**
+   * Names its client among other words.
+   * @param {number} op
+   */
+  clientPhrase(op) {
+    return this.data.clients[this.ops.client[op]]?.phrase ?? this.client(op);
   }
 
   /**

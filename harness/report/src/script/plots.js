@@ -127,14 +127,21 @@ function drawRates(chart, { series, rateCount }, top, height) {
   }
 }
 
+/** Returns the time that a rate refers to. */
+function rateUnit() {
+  const { timeStyle, isLogical } = state.history.data;
+  if (timeStyle?.shape === "number" && !timeStyle.unit) return { ns: timeStyle.unitNs, name: "time unit" };
+  return isLogical && !timeStyle ? { ns: 1, name: "step" } : { ns: 1e9, name: "s" };
+}
+
 /** Returns the factor that turns the count of an interval into a rate. */
 function rateScale() {
-  return ((state.history.data.isLogical ? 1 : 1e9) * drawn.plotted.rateCount) / (drawn.chart.until - drawn.chart.from);
+  return (rateUnit().ns * drawn.plotted.rateCount) / (drawn.chart.until - drawn.chart.from);
 }
 
 /** @param {number} rate */
 function rateText(rate) {
-  return `${rate >= 100 ? grouped(rate) : Number(rate.toPrecision(2))}/${state.history.data.isLogical ? "step" : "s"}`;
+  return `${rate >= 100 ? grouped(rate) : Number(rate.toPrecision(2))}/${rateUnit().name}`;
 }
 
 /** @type {(chart: Chart, count: number) => number[]} */

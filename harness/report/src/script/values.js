@@ -172,7 +172,7 @@ canvas.addEventListener("pointermove", (event) => {
   const op = pointAt(event)?.op;
   canvas.style.cursor = op === undefined ? "" : "pointer";
   if (op === undefined) return;
-  const what = `#${history.id[op]} ${history.client(op)} ${history.call(op)} ${history.result(op)}`;
+  const what = `#${history.id[op]} ${history.clientPhrase(op)} ${history.call(op)} ${history.result(op)}`;
   byId("value-readout").textContent = [history.moment(history.at[op]), what, history.node(op)].filter(Boolean).join(" · ");
 });
 canvas.addEventListener("click", (event) => {

@@ -39,7 +39,7 @@ function describePart(part) {
     mark.style.background = tint.get(valueOf(op));
     const isFree = part.open.includes(id[op]) ? ", whether or not it took effect" : "";
     const when = isOpen(op) ? `${moment(at[op])}, outcome unknown` : `${moment(at[op])} to ${moment(end[op])}`;
-    item.append(mark, element("b", "", `#${id[op]} ${history.client(op)} ${callText(op)} ${resultText(op)}`),
+    item.append(mark, element("b", "", `#${id[op]} ${history.clientPhrase(op)} ${callText(op)} ${resultText(op)}`),
       element("span", "dim", [when + isFree, history.node(op), history.origin(op)].filter(Boolean).join(", ")));
     list.append(element("li", op === part.shows ? "shows" : "", item));
   }
@@ -56,7 +56,7 @@ function describeOperation(op) {
   const row = (name, ...content) => content.some(Boolean) && table.append(element("tr", "", element("th", "", name), element("td", "", ...content)));
   const term = (field, value) => value && button(value, () => toggleTerm(field, quoted(value)), "link");
   const name = history.clientName(op);
-  const client = name ? button(history.client(op), () => toggleTerm("client", quoted(name)), "link") : history.client(op);
+  const client = name ? button(history.clientPhrase(op), () => toggleTerm("client", quoted(name)), "link") : history.clientPhrase(op);
   row("operation", `#${id[op]} by `, client);
   row("in the file", history.origin(op));
   row("key", ...history.keysOf(op).flatMap((key) => [term("key", source.keys[key]), " "]));

@@ -276,7 +276,7 @@ function drawPart(pen) {
     pen.strokeRect(left - 1, py + 3, right - left + 2, layout.lane - 7);
     counts.marks++;
     if (!pinned.includes(op) || right < LEFT || left > layout.width) return;
-    drawLabel(pen, `${history.client(op)} ${callText(op)} ${resultText(op)}`, left, right, py, isShown, tint.get(valueOf(op)));
+    drawLabel(pen, `${history.clientPhrase(op)} ${callText(op)} ${resultText(op)}`, left, right, py, isShown, tint.get(valueOf(op)));
   });
   pen.font = FONT;
   pen.lineWidth = 1;
