@@ -3,6 +3,10 @@
 //! `cargo bench -p ordeal-history --bench targets [-- NAME…]` selects rows by prefix. The rows for public
 //! histories are skipped unless `ORDEAL_CORPUS` names a directory with them.
 
+#[path = "../tests/checker/ties/simulation.rs"]
+#[expect(dead_code, reason = "the tests simulate more objects")]
+mod simulation;
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fs;
@@ -13,8 +17,9 @@ use std::time::{Duration, Instant};
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
+use ordeal_history::check::Pipeline;
 use ordeal_history::check::online::Online;
-use ordeal_history::formats::{Format, Record, Writer, load};
+use ordeal_history::formats::{Format, Input, Record, Writer, load};
 use ordeal_history::linear::{Decision, Entry, Keyed, Limits, decide};
 use ordeal_history::models::key::KeyModel;
 use ordeal_history::{
@@ -24,6 +29,8 @@ use ordeal_history::{
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use stateright::semantics::SequentialSpec;
+
+use self::simulation::{Object, Simulation, TICK, coarsen};
 
 /// The mix of operations.
 #[derive(Clone, Copy)]
@@ -235,6 +242,27 @@ fn in_memory(name: &str, history: &History) {
         ms(*time),
         describe_certificate(report)
     );
+}
+
+/// Checks one table with exact times and with milliseconds. The latter should take at most twice as long.
+fn table() {
+    let object = Object::Register;
+    let operations = 1_000_000;
+    let rows =
+        Simulation { object, clients: 10, operations, latency: TICK, error: 0, timeout_percent: 0, seed: 1 }
+            .rows();
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("history.csv");
+    for (name, text) in [
+        ("table: 1,000,000 rows, exact times", object.table(&rows, "ns")),
+        ("table: the same in milliseconds", object.table(&coarsen(rows), "ms")),
+    ] {
+        fs::write(&path, text).expect("the write succeeds");
+        let start = cpu();
+        let pipeline = Pipeline::new(Input::new(&path, None), None).expect("a table");
+        let verdict = pipeline.run(&|_| {}).expect("a verdict").analysis.verdict.to_string();
+        println!("{name:<44} {verdict:<8} {:>10.2} ms", ms(cpu() - start));
+    }
 }
 
 fn from_file(name: &str, format: Format, workload: &Workload) {
@@ -492,6 +520,7 @@ fn main() {
         in_memory("append: 10 clients x 1,000 on one key", &append(10, 1_000).history("k"));
         in_memory("append: 1,000,000 on 2,000 keys", &appends_on_many_keys());
     });
+    run("table", &table);
     run("few-values", &few_values);
     run("hard", &hard);
     run("online", &online);

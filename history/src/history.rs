@@ -14,6 +14,17 @@ pub struct History {
     pub operations: Vec<Operation>,
 }
 
+/// What is known of the order of a client's *instants*, which are operations that begin and end at one time, if several
+/// have the same time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Instants {
+    /// They happened in the order of their ids, as in a log of events.
+    #[default]
+    Ordered,
+    /// They may have happened in any order, as in a table whose rows were sorted.
+    Unordered,
+}
+
 /// An event that is inconsistent with earlier ones.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {

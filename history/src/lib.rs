@@ -27,7 +27,7 @@ pub use check::report::{Anomaly, AnomalyKind, Counts, KeyReport, Report, Verdict
 pub use check::witness::{Certificate, KeyEntry};
 pub use check::{Budget, Progress, check, check_until, verdict};
 pub use formats::jsonl::{Header, Loaded, ReadError, read_file};
-pub use history::{History, HistoryError};
+pub use history::{History, HistoryError, Instants};
 pub use operation::{
     Answer, Call, Claim, ClientId, Event, KeyTxn, KeyTxnRet, OpId, Operation, Outcome, Value, Version,
     Versions,

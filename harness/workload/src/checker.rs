@@ -6,12 +6,12 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use ordeal_history::Budget;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::check::{Analysis, Pipeline};
 use ordeal_history::display::{Row, Status, Timeline};
 use ordeal_history::formats::{Format, Input, JsonValue, UntypedOperation};
 use ordeal_history::models::ModelKind;
+use ordeal_history::{Budget, Instants};
 use ordeal_output::secrets;
 use ordeal_system::op::{Completion, Op};
 use serde_json::Value;
@@ -92,6 +92,7 @@ impl From<&Operation> for UntypedOperation {
             error: error.to_owned(),
             invoked_ns: *invoked_ns,
             returned_ns: *returned_ns,
+            instants: Instants::Ordered,
             written_invoked_ns: Some(*invoked_ns),
             written_returned_ns: *returned_ns,
             fields: Vec::new(),

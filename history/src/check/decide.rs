@@ -2,9 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::check::fast::zones::Zone;
 use crate::check::fast::{self, Fast};
 use crate::check::problem::{View, entries};
-use crate::check::program_order;
+use crate::check::report::Verdict;
+use crate::check::ties::{self, Needs, Repair, Settled, Span, Ties, Trial, blocks};
+use crate::history::Instants;
 use crate::linear::register::{self, Attempt};
 use crate::linear::{self, Limit, Limits};
 use crate::models::key::KeyModel;
@@ -13,6 +16,9 @@ use crate::operation::{Answer, Call, Operation};
 
 /// On a register, the general search gets this many times fewer steps than the one for registers.
 const GENERAL_SHARE: u64 = 8;
+
+/// The memory that settling equal times needs, most of it for a copy of the operation.
+const TIES_BYTES_PER_OPERATION: usize = 2 * size_of::<Operation>();
 
 /// The result for one key. Operations are positions among those of the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,25 +61,37 @@ impl CallKinds {
 }
 
 /// Decides a key. Also returns the number of steps.
-pub(crate) fn decide(views: &[View<'_>], limits: &Limits<'_>) -> (Decision, u64) {
-    let (decision, steps) = by_time(views, limits);
-    in_program_order(views, decision, steps, limits)
+pub(crate) fn decide(views: &[View<'_>], instants: Instants, limits: &Limits<'_>) -> (Decision, u64) {
+    let (decision, mut steps) = by_time(views, limits);
+    (in_program_order(views, instants, decision, limits, &mut steps), steps)
 }
 
-/// Decides again if the order that [`by_time`] found in so many steps violates that of a client.
+/// Revises the decision of [`by_time`] where the times do not show each client's order. Adds its steps to `steps`.
 pub(crate) fn in_program_order(
     views: &[View<'_>],
+    instants: Instants,
     decision: Decision,
-    steps: u64,
     limits: &Limits<'_>,
-) -> (Decision, u64) {
-    match &decision {
-        Decision::Order(order) if !program_order::is_respected(views, order) => {
-            let (decision, extra_steps) = program_order::decide(views, limits);
-            (decision, steps + extra_steps)
-        }
-        Decision::Order(_) | Decision::NoOrder(_) | Decision::GaveUp(..) => (decision, steps),
+    steps: &mut u64,
+) -> Decision {
+    if matches!(decision, Decision::NoOrder(_) | Decision::GaveUp(Limit::Time | Limit::Stopped, ..)) {
+        return decision;
     }
+    let ties = ties_of(views.iter(), instants);
+    if ties.is_empty() {
+        return decision;
+    }
+    if views.len() * TIES_BYTES_PER_OPERATION > limits.memory_bytes {
+        return Decision::GaveUp(Limit::Memory, 0, views.len());
+    }
+    let Decision::Order(order) = &decision else {
+        // The order of the clients leaves fewer choices, so the search may succeed with it.
+        return repaired(views, instants, &[], limits, &mut 0).unwrap_or(decision);
+    };
+    if let Some(decision) = by_blocks(views, &ties, order) {
+        return decision;
+    }
+    repaired(views, instants, order, limits, steps).unwrap_or_else(|| settled(views, &ties, limits, steps))
 }
 
 /// Decides by timestamps alone, so that a client's operations are concurrent if their intervals touch.
@@ -95,6 +113,103 @@ pub(crate) fn by_time(views: &[View<'_>], limits: &Limits<'_>) -> (Decision, u64
 /// Whether the operations are transactions on a tag.
 pub(crate) fn has_txns(operations: &[&Operation]) -> bool {
     operations.iter().any(|operation| matches!(operation.call, Call::Txn(_)))
+}
+
+fn ties_of<'a>(views: impl Iterator<Item = &'a View<'a>>, instants: Instants) -> Ties {
+    let span = |view: &View<'_>| Span {
+        is_acknowledged: view.answer().is_some(),
+        ..Span::of_operation(view.operation, 0)
+    };
+    Ties::new(views.map(span).collect(), instants)
+}
+
+/// Maps each position in the key to the index of its view.
+fn indexes(views: &[View<'_>]) -> Vec<usize> {
+    let mut indexes = vec![usize::MAX; views.last().map_or(0, |view| view.at + 1)];
+    for (index, view) in views.iter().enumerate() {
+        indexes[view.at] = index;
+    }
+    indexes
+}
+
+/// Cuts a linearization before each write, and moves the blocks, whose results do not depend on their place. If each value
+/// is written once, every linearization consists of the same blocks, so this decides the key.
+fn by_blocks(views: &[View<'_>], ties: &Ties, order: &[usize]) -> Option<Decision> {
+    let indexes = indexes(views);
+    let order = Vec::from_iter(order.iter().map(|&at| indexes[at]));
+    let zones = Vec::from_iter(views.iter().map(|view| {
+        let last_call = view.operation.invoked_ns;
+        Zone { first_return: view.answer().map_or(u64::MAX, |(ns, _)| ns.max(last_call)), last_call }
+    }));
+    let is_write = |index: usize| matches!(views[index].operation.call, Call::Write(_) | Call::Delete);
+    match blocks::sort(&order, &zones, &ties.edges(), is_write) {
+        Ok(order) => Some(Decision::Order(order.into_iter().map(|index| views[index].at).collect())),
+        Err(cycle) if fast::has_forced_blocks(views) => Some(Decision::NoOrder(Evidence {
+            operations: Vec::new(),
+            stuck_at: Some(views[cycle.stuck_at].at),
+        })),
+        Err(_) => None,
+    }
+}
+
+/// Searches near an order that may violate those of the clients. Returns `None` if it gives up.
+fn repaired(
+    views: &[View<'_>],
+    instants: Instants,
+    order: &[usize],
+    limits: &Limits<'_>,
+    steps: &mut u64,
+) -> Option<Decision> {
+    let (trace, positions) = entries(views);
+    let indexes = indexes(views);
+    let edges = ties_of(positions.iter().map(|&at| &views[indexes[at]]), instants).edges();
+    let hint = Vec::from_iter(order.iter().filter_map(|at| positions.binary_search(at).ok()));
+    let repair = if views.iter().any(|view| matches!(view.operation.call, Call::Txn(_))) {
+        ties::repair(&TxnModel::default(), &trace, &edges, &hint, limits, steps)
+    } else {
+        ties::repair(&KeyModel::default(), &trace, &edges, &hint, limits, steps)
+    };
+    match repair {
+        Repair::Order(order) => {
+            Some(Decision::Order(order.into_iter().map(|entry| positions[entry]).collect()))
+        }
+        Repair::Impossible { stuck_at } => {
+            Some(Decision::NoOrder(Evidence { operations: Vec::new(), stuck_at: Some(positions[stuck_at]) }))
+        }
+        Repair::GaveUp => None,
+    }
+}
+
+/// Decides by trials on finer times.
+fn settled(views: &[View<'_>], ties: &Ties, limits: &Limits<'_>, steps: &mut u64) -> Decision {
+    let indexes = indexes(views);
+    let mut operations = Vec::from_iter(views.iter().map(|view| view.operation.clone()));
+    let mut taken = 0;
+    let settled = ties.settle(Needs::default(), limits, |timings| {
+        if taken >= limits.steps {
+            return Err(Decision::GaveUp(Limit::Steps, 0, views.len()));
+        }
+        for (operation, timing) in operations.iter_mut().zip(timings) {
+            timing.apply(operation);
+        }
+        let retimed =
+            Vec::from_iter(views.iter().zip(&operations).map(|(view, operation)| view.with(operation)));
+        let (decision, extra_steps) = by_time(&retimed, limits);
+        taken += extra_steps.max(views.len() as u64);
+        let (verdict, cited) = match &decision {
+            Decision::Order(_) => (Verdict::Valid, Vec::new()),
+            Decision::NoOrder(Evidence { operations, stuck_at }) => {
+                (Verdict::Invalid, operations.iter().chain(stuck_at).map(|&at| indexes[at]).collect())
+            }
+            Decision::GaveUp(..) => return Err(decision),
+        };
+        Ok(Trial { verdict, cited, outcome: decision })
+    });
+    *steps += taken;
+    match settled {
+        Ok(Settled::Valid(decision) | Settled::Invalid { outcome: decision, .. }) | Err(decision) => decision,
+        Ok(Settled::Unknown) => Decision::GaveUp(Limit::Time, 0, views.len()),
+    }
 }
 
 fn search(views: &[View<'_>], limits: &Limits<'_>) -> (Decision, u64) {

@@ -22,12 +22,12 @@ pub mod online;
 mod parts;
 mod pipeline;
 mod problem;
-mod program_order;
 mod promises;
 pub mod report;
 mod rules;
 mod search;
 pub mod spill;
+pub mod ties;
 mod transactions;
 mod verify;
 mod versions;
@@ -58,7 +58,7 @@ use crate::check::report::{Anomaly, Counts, KeyReport, Report, Verdict};
 use crate::check::verify::confirm;
 use crate::check::witness::{Certificate, core_of};
 use crate::cold_sort::ColdSort;
-use crate::history::History;
+use crate::history::{History, Instants};
 use crate::linear::{Limit, Limits};
 use crate::operation::{Call, Claim, OpId, Operation};
 
@@ -101,12 +101,13 @@ pub fn check_until(
     progress: &(dyn Fn(Progress) + Sync),
     stop: &AtomicBool,
 ) -> Report {
-    check_noting(history, budget, progress, stop, &Interim::default())
+    check_noting(history, Instants::Ordered, budget, progress, stop, &Interim::default())
 }
 
 /// Like [`check_until`], and notes a violation before it is explained.
 fn check_noting(
     history: &History,
+    instants: Instants,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
     stop: &AtomicBool,
@@ -118,6 +119,7 @@ fn check_noting(
     let mut checker = Checker::new(budget, progress, stop, keys.len());
     (checker.has_claims, checker.interim) = (counts.claims > 0, interim.clone());
     checker.has_txns = has_txns;
+    checker.instants = instants;
     checker.search(&mut keys);
     checker.limit_explanations(&keys);
     let checked: Vec<(KeyReport, Vec<Anomaly>)> =
@@ -133,10 +135,14 @@ fn check_noting(
 /// Returns only the verdict. For an invalid history this is much faster than [`check`], which also explains
 /// it.
 pub fn verdict(history: &History, budget: &Budget) -> Verdict {
+    verdict_with(history, Instants::Ordered, budget)
+}
+
+fn verdict_with(history: &History, instants: Instants, budget: &Budget) -> Verdict {
     let keys = history.by_key().into_iter();
     let mut keys: Vec<Key<'_>> = keys.map(|(name, operations)| Key::new(name, operations)).collect();
     let stop = AtomicBool::new(false);
-    let checker = Checker::new(budget, &|_| {}, &stop, keys.len());
+    let checker = Checker { instants, ..Checker::new(budget, &|_| {}, &stop, keys.len()) };
     checker.search(&mut keys);
     if keys.iter().any(|key| key.found.is_violation()) {
         return Verdict::Invalid;
@@ -232,6 +238,7 @@ struct Checker<'a> {
     has_claims: bool,
     /// Whether any key may have transactions.
     has_txns: bool,
+    instants: Instants,
     interim: Interim,
 }
 
@@ -258,6 +265,7 @@ impl<'a> Checker<'a> {
             keys_done: AtomicUsize::new(0),
             has_claims: true,
             has_txns: true,
+            instants: Instants::Ordered,
             interim: Interim::default(),
         }
     }
@@ -302,17 +310,17 @@ impl<'a> Checker<'a> {
         let deadline = cutoff.map_or(self.deadline, |&at| self.deadline.min(at + AFTER_VIOLATION));
         let limits = self.limits(steps, deadline);
         let views = at_the_end(&key.operations);
-        let (decision, steps) = by_time(&views, &limits);
+        let (decision, mut steps) = by_time(&views, &limits);
         // The replay also checks each client's order, so an order that passes needs no separate pass for that.
         if let Decision::Order(order) = &decision
-            && let Ok(order) = key.confirmed(order)
+            && let Ok(order) = key.confirmed(order, self.instants)
         {
             self.note_key_done();
             return (Found::Order(order), steps);
         }
-        let (decision, steps) = in_program_order(&views, decision, steps, &limits);
+        let decision = in_program_order(&views, self.instants, decision, &limits, &mut steps);
         let found = match decision {
-            Decision::Order(order) => match key.confirmed(&order) {
+            Decision::Order(order) => match key.confirmed(&order, self.instants) {
                 Ok(order) => Found::Order(order),
                 Err(detail) => {
                     Found::GaveUp(format!("the order that was found cannot be replayed: {detail}"))
@@ -391,7 +399,9 @@ impl<'a> Checker<'a> {
         let mut anomalies: Vec<Anomaly> = match &key.found {
             Found::Order(_) => Vec::new(),
             Found::Anomalous(anomaly) => anomaly.iter().cloned().collect(),
-            Found::NoOrder(evidence) => vec![explain::explain(&key.operations, evidence, &limits)],
+            Found::NoOrder(evidence) => {
+                vec![explain::explain(&key.operations, self.instants, evidence, &limits)]
+            }
             Found::GaveUp(_) | Found::Nothing => {
                 // Unless another key is invalid, the scan can change the verdict and may use the whole budget.
                 let limits = match self.violated_at.get() {
@@ -422,7 +432,7 @@ impl Key<'_> {
     }
 
     /// Replays an order and returns its ids. A valid verdict never relies on the search alone.
-    fn confirmed(&self, order: &[usize]) -> Result<Vec<OpId>, String> {
+    fn confirmed(&self, order: &[usize], instants: Instants) -> Result<Vec<OpId>, String> {
         let ids: Vec<OpId> = self.operations.iter().map(|operation| operation.id).collect();
         let mut ascending = Cow::Borrowed(&ids);
         if !ids.is_sorted() {
@@ -431,7 +441,7 @@ impl Key<'_> {
         if !ascending.is_sorted_by(|one, other| one < other) {
             return Err("two operations have the same id".to_owned());
         }
-        confirm(&self.operations, order)?;
+        confirm(&self.operations, order, instants)?;
         Ok(order.iter().map(|&at| ids[at]).collect())
     }
 }

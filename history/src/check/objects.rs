@@ -14,6 +14,8 @@ use super::etcd::watches::Received;
 use super::observed::{self, NOTHING_OBSERVED};
 use super::report::{Counts, Verdict};
 use super::search::{Found, search};
+use super::ties::Ties;
+use super::ties::objects::{Outcome, TiedTrace};
 use super::{Analysis, Budget, CheckError, Pipeline, Violation, etcd, fast};
 use crate::display::{counted, is_or_are, moment, printable};
 use crate::formats::etcd::watch::{Delivery, is_delivery};
@@ -23,7 +25,7 @@ use crate::formats::jepsen::objects as decode;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::jepsen::txn::{self, TxnDecoder};
 use crate::formats::{self, Caveats, Form, Format, FormatError, Input, Place};
-use crate::linear::{Entry, Limits, Model};
+use crate::linear::{Entry, Limits, Model, Trace};
 use crate::models::draining::Draining;
 use crate::models::versioned::Versioned;
 use crate::models::{Bank, Counter, Lock, ModelKind, Set, Store, Txn, TxnOp, independent_groups};
@@ -266,7 +268,7 @@ impl<'a> Objects<'a> {
                 match self.impossible_balances(ops, bank.0.len()) {
                     None => {
                         let (trace, ops) = self.trace(ops, |op| Ok([decode::bank(op, bank.0.len())?]))?;
-                        Ok(fast::bank::check(&bank, &trace, &self.limits).problem(&ops, self.caveats))
+                        Ok(self.decide(&bank, trace, &ops, fast::bank::check))
                     }
                     analysis => Ok(analysis),
                 }
@@ -312,7 +314,7 @@ impl<'a> Objects<'a> {
         decode: impl Fn(&Op) -> Result<decode::Typed<M>, String>,
     ) -> Problem {
         let (trace, ops) = self.trace(ops, |op| Ok([decode(op)?]))?;
-        Ok(search(initial, &trace, &self.limits, true).problem(&ops, self.caveats))
+        Ok(self.decide(initial, trace, &ops, search))
     }
 
     fn queue(&self, initial: Vec<crate::Value>, ops: &[&'a Op]) -> Problem {
@@ -328,7 +330,7 @@ impl<'a> Objects<'a> {
         let first = open_drains.min_by_key(|op| op.invoked_ns).map(|op| op.id);
         let (trace, ops) =
             self.trace(ops, |op| decode::queue(op, if Some(op.id) == first { unaccounted } else { 0 }))?;
-        Ok(fast::queue::check(&Draining::new(initial), &trace, &self.limits).problem(&ops, self.caveats))
+        Ok(self.decide(&Draining::new(initial), trace, &ops, fast::queue::check))
     }
 
     /// Checks the requests and then the watches of an etcd report. The model `watch` checks only the watches.
@@ -396,8 +398,30 @@ impl<'a> Objects<'a> {
                 .unwrap_or_default();
             // Minimizing forgets replies, and a version means nothing without the reply that returned it.
             let may_minimize = trace.iter().all(|entry| entry.op.versions().next().is_none());
-            Ok(search(&store, &trace, &self.limits, may_minimize).problem(&ops, self.caveats))
+            Ok(self.decide(&store, trace, &ops, |store, trace, limits, is_wanted| {
+                search(store, trace, limits, is_wanted && may_minimize)
+            }))
         }))
+    }
+
+    /// Decides a trace with `check`, which knows only its times.
+    fn decide<M: Model>(
+        &self,
+        initial: &M,
+        trace: Vec<Entry<M::Op, M::Ret>>,
+        ops: &[&'a Op],
+        check: impl Fn(&M, &Trace<M>, &Limits<'_>, bool) -> Found,
+    ) -> Option<Analysis> {
+        let tied = TiedTrace::<M>::new(trace, ops, self.caveats.instants);
+        let Outcome { found, is_one_case } =
+            tied.decide(initial, &self.limits, |trace, limits, may_minimize| {
+                check(initial, trace, limits, may_minimize)
+            });
+        let mut analysis = found.problem(ops, self.caveats)?;
+        if is_one_case {
+            analysis.explanation.push(Ties::ONE_CASE.to_owned());
+        }
+        Some(analysis)
     }
 
     fn trace<O, R, Steps: IntoIterator<Item = (O, Option<R>)>>(

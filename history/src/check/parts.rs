@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::report::{Report, Verdict};
 use super::spill::Parts;
-use super::{Budget, CheckError, Observations, Pipeline, Progress, Strictness};
+use super::{Budget, CheckError, Interim, Observations, Pipeline, Progress, Strictness};
 use crate::history::History;
 
 /// A part may take half of the memory. The search gets the other half.
@@ -78,7 +78,15 @@ impl Pipeline {
             let share = u32::try_from(left).map_or(time, |left| time / left);
             let budget = Budget { time: share, memory_bytes: self.part_bytes() };
             let of_part = |within| progress(PartProgress { part, parts: count, progress: within });
-            let mut report = super::check(&history, &budget, &of_part);
+            let interim = Interim::default();
+            let mut report = super::check_noting(
+                &history,
+                parts.caveats.instants,
+                &budget,
+                &of_part,
+                interim.stop_flag(),
+                &interim,
+            );
             parts.caveats.apply(&history, &mut report);
             self.interim.note(report.verdict, || report.reason());
             let undecided_keys = report.keys.iter().filter(|key| key.verdict == Verdict::Unknown).count();

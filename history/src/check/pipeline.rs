@@ -19,7 +19,7 @@ use crate::cold_sort::ColdSort;
 use crate::display::{self, Excerpts, Status, moment, printable, shell_word};
 use crate::formats::jsonl::Loaded;
 use crate::formats::{Caveats, FaultNote, FormatError, Imported, Input};
-use crate::history::History;
+use crate::history::{History, Instants};
 use crate::models::ModelKind;
 use crate::operation::{Answer, Call, ClientId, OpId, Operation, Value};
 
@@ -226,8 +226,14 @@ impl Pipeline {
             self.interim.note_analysis(&analysis);
             return Ok(analysis.into());
         }
-        let mut report =
-            super::check_noting(history, &self.budget, progress, self.interim.stop_flag(), &self.interim);
+        let mut report = super::check_noting(
+            history,
+            caveats.instants,
+            &self.budget,
+            progress,
+            self.interim.stop_flag(),
+            &self.interim,
+        );
         caveats.apply(history, &mut report);
         self.interim.note(report.verdict, || report.reason());
         Ok(report.into())
@@ -255,7 +261,7 @@ impl Pipeline {
         if report.verdict == Verdict::Invalid {
             warnings.extend(self.initial_hint(initial_candidates(&history, &report)));
         } else if self.strictness == Strictness::Maelstrom {
-            warnings.extend(self.strict_warning(history.clone()));
+            warnings.extend(self.strict_warning(history.clone(), caveats.instants));
         }
         let analysis = Analysis { warnings, ..Analysis::from(&report) };
         Ok(Checked { analysis, report: Some(report), history, faults, caveats })
@@ -426,7 +432,8 @@ impl Pipeline {
             None if caveats.final_times.is_empty() => FinalReads::Last,
             None => FinalReads::Marked(&caveats.final_times),
         };
-        let mut analysis = promises::check(history, promise, final_reads, Some(&self.budget));
+        let mut analysis =
+            promises::tied::check(history, caveats.instants, promise, final_reads, &self.budget);
         if let Some(reason) = caveats.incompleteness() {
             analysis.mark_unknown(&reason);
         }
@@ -446,10 +453,12 @@ impl Pipeline {
     }
 
     /// Returns a warning if a strict check rejects a key-value history.
-    fn strict_warning(&self, mut history: History) -> Option<String> {
+    fn strict_warning(&self, mut history: History, instants: Instants) -> Option<String> {
         let budget = rules::observe_errors(&mut history, Strictness::Strict)
             .then(|| rules::warning_budget(&self.budget))?;
-        let anomaly = super::check(&history, &budget, &|_| {}).anomalies.into_iter().next()?;
+        let interim = Interim::default();
+        let report = super::check_noting(&history, instants, &budget, &|_| {}, interim.stop_flag(), &interim);
+        let anomaly = report.anomalies.into_iter().next()?;
         // The sentence names the kind itself.
         Some(rules::warning("error replies contradict other results", &anomaly.sentence))
     }
@@ -464,7 +473,7 @@ impl Pipeline {
             let verdict = if trial.model.is_key_value() {
                 trial.load().map(|(Imported { loaded, .. }, caveats)| match trial.weaker_promise() {
                     Some(promise) => trial.check_promise(promise, &loaded.history, &caveats).verdict,
-                    None => super::verdict(&loaded.history, &trial.budget),
+                    None => super::verdict_with(&loaded.history, caveats.instants, &trial.budget),
                 })
             } else {
                 trial.analyze().map(|analysis| analysis.verdict)

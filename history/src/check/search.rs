@@ -27,7 +27,8 @@ pub(super) const VALUE_CHARS: usize = 120;
 
 /// The result for one object. Operations are positions in its trace.
 pub(super) enum Found {
-    Valid,
+    /// With a linearization.
+    Valid(Vec<usize>),
     /// The first culprit is the one to blame. The `open` operations may or may not have taken effect.
     Invalid {
         reason: Option<String>,
@@ -69,7 +70,7 @@ pub(super) fn search<M: Model>(
 /// Accepts a linearization only if an independent replay confirms it.
 pub(super) fn replayed<M: Model>(initial: &M, trace: &Trace<M>, order: &[usize]) -> Found {
     match replay(initial, trace, order) {
-        Ok(()) => Found::Valid,
+        Ok(()) => Found::Valid(order.to_vec()),
         Err(detail) => Found::Unknown(format!("the order that was found cannot be replayed: {detail}")),
     }
 }
@@ -100,7 +101,7 @@ impl Found {
     /// Describes a result other than `Valid`. `ops` has the operation at each position of the trace.
     pub(super) fn problem(self, ops: &[&Op], caveats: &Caveats) -> Option<Analysis> {
         let (reason, culprits, open) = match self {
-            Found::Valid => return None,
+            Found::Valid(_) => return None,
             Found::Unknown(reason) => return Some(Analysis::new(Verdict::Unknown, &reason)),
             Found::Invalid { reason, culprits, open } => (reason, culprits, open),
         };

@@ -44,6 +44,7 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<Strin
             feeder.txns.set_initial(initial);
         }
         let remarks = input.scan(true, |op, _| feeder.add(op))?;
+        feeder.txns.instants = remarks.caveats.instants;
         Ok((feeder, remarks))
     })?;
     Ok((
@@ -80,10 +81,12 @@ impl From<InputError> for CheckError {
 }
 
 fn of_history(history: &History, caveats: &Caveats, pipeline: &Pipeline) -> Result<Transactions, InputError> {
-    Transactions::with_final_reads(history, |operation| match pipeline.final_from_ns {
+    let mut txns = Transactions::with_final_reads(history, |operation| match pipeline.final_from_ns {
         Some(from_ns) => operation.invoked_ns >= from_ns,
         None => caveats.final_times.binary_search(&operation.invoked_ns).is_ok(),
-    })
+    })?;
+    txns.instants = caveats.instants;
+    Ok(txns)
 }
 
 fn analyze(txns: &Transactions, is_observed: bool, pipeline: &Pipeline) -> Result<Analysis, InputError> {

@@ -4,14 +4,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::check::program_order::ProgramOrder;
+use crate::history::Instants;
 use crate::models::{Compare, OpResult, Test, TxnOp};
-use crate::operation::{Answer, Call, KeyTxn, Operation, Value, Version};
+use crate::operation::{Answer, Call, ClientId, KeyTxn, OpId, Operation, Value, Version};
 
 /// Verifies that an order, given as positions in `operations`, contains every completed operation once and no
 /// failed one, respects real time and program order, and yields every result. The error describes the first
 /// violation.
-pub(crate) fn confirm(operations: &[&Operation], order: &[usize]) -> Result<(), String> {
+pub(crate) fn confirm(operations: &[&Operation], order: &[usize], instants: Instants) -> Result<(), String> {
     let mut is_placed = vec![false; operations.len()];
     let mut value: Option<Cow<'_, str>> = None;
     let mut tag = TagState::default();
@@ -31,7 +31,7 @@ pub(crate) fn confirm(operations: &[&Operation], order: &[usize]) -> Result<(), 
             return Err(format!("{id} returned before its predecessor was invoked"));
         }
         latest_ns = latest_ns.max(operation.invoked_ns);
-        if !program_order.take(operation, operation.answered_ns()) {
+        if !program_order.take(operation, instants) {
             return Err(format!("{id} violates its client's program order"));
         }
         let is_valid = match &operation.call {
@@ -45,6 +45,53 @@ pub(crate) fn confirm(operations: &[&Operation], order: &[usize]) -> Result<(), 
     let missing =
         operations.iter().zip(is_placed).find(|(other, is_placed)| !is_placed && other.answer().is_some());
     missing.map_or(Ok(()), |(operation, _)| Err(format!("{} is missing", operation.id)))
+}
+
+/// Checks that an order which respects real time also respects each client's program order.
+#[derive(Default)]
+struct ProgramOrder {
+    /// The latest invocation so far. A later operation that returned at exactly this time may precede it in
+    /// program order.
+    latest_ns: u64,
+    /// The clients that invoked an operation at that time.
+    latest: Vec<Invoker>,
+}
+
+struct Invoker {
+    client: ClientId,
+    last: OpId,
+    /// Whether all of its operations at that time also ended then.
+    has_only_instants: bool,
+}
+
+impl ProgramOrder {
+    /// Processes the next operation. Returns `false` if it completed before its client invoked one that is
+    /// earlier in the order.
+    fn take(&mut self, operation: &Operation, instants: Instants) -> bool {
+        if operation.invoked_ns > self.latest_ns {
+            self.latest_ns = operation.invoked_ns;
+            self.latest.clear();
+        }
+        let is_instant = operation.returned.as_ref().is_some_and(|(ns, _)| *ns == operation.invoked_ns);
+        let is_latest = operation.invoked_ns == self.latest_ns;
+        let Some(own) = self.latest.iter_mut().find(|invoker| invoker.client == operation.client) else {
+            if is_latest {
+                self.latest.push(Invoker {
+                    client: operation.client,
+                    last: operation.id,
+                    has_only_instants: is_instant,
+                });
+            }
+            return true;
+        };
+        let is_unordered = instants == Instants::Unordered && is_instant && own.has_only_instants;
+        let is_late = own.last > operation.id && !is_unordered;
+        if is_latest {
+            own.last = own.last.max(operation.id);
+            own.has_only_instants &= is_instant;
+        }
+        !(is_late && operation.answered_ns().is_some_and(|ns| ns <= self.latest_ns))
+    }
 }
 
 /// Applies a call, and returns whether `answer` is its result in this state.
@@ -239,7 +286,7 @@ mod tests {
         ];
         let all: Vec<&Operation> = all.iter().collect();
         let check = |order: &[usize], expected: Result<(), &str>| {
-            assert_eq!(confirm(&all, order), expected.map_err(str::to_owned), "{order:?}");
+            assert_eq!(confirm(&all, order, Instants::Ordered), expected.map_err(str::to_owned), "{order:?}");
         };
         check(&[0, 1, 2], Ok(()));
         check(&[0, 1, 2, 3], Ok(()));

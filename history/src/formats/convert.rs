@@ -15,6 +15,7 @@ use super::jsonl::Header;
 use super::{FaultNote, Form, Format, Input, Reader, Record, SOLE_KEY, Writer, final_reads};
 use crate::cold_sort::ColdSort;
 use crate::display::Status;
+use crate::history::Instants;
 use crate::models::ModelKind;
 use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome};
 
@@ -31,6 +32,17 @@ pub struct Converted {
     pub warnings: Vec<String>,
 }
 
+impl Converted {
+    /// Every format that can be written gives all operations of a client an order.
+    fn warn_of_order(&mut self, instants: Instants) {
+        if instants == Instants::Unordered {
+            let warning = "a client has rows with identical times, which the new file puts in an order, so it may get \
+                           another verdict\nhint: pass `--order lines` if each client's rows are in order";
+            self.warnings.push(warning.to_owned());
+        }
+    }
+}
+
 /// Writes all records of a reader, merged by time with the faults in `extra_faults`.
 ///
 /// # Errors
@@ -44,6 +56,7 @@ pub fn convert(
         write_records(std::iter::from_fn(|| reader.next_record().transpose()), extra_faults, writer)?;
     reader.refuse_guessed_keys()?;
     converted.warnings.splice(..0, reader.warnings());
+    converted.warn_of_order(reader.caveats().instants);
     let is_dropped = reader.caveats().final_times != final_reads::noted(&reader.header());
     converted.warnings.extend(is_dropped.then(|| final_reads::DROPPED.to_owned()));
     Ok(converted)
@@ -152,6 +165,7 @@ impl Conversion<'_> {
         let mut converted = write_records(records, self.faults.to_vec(), writer)?;
         reader.refuse_guessed_keys()?;
         converted.warnings.splice(..0, reader.warnings());
+        converted.warn_of_order(reader.caveats().instants);
         converted
             .warnings
             .extend(reader.caveats().omitted.iter().map(|omitted| format!("in the new file, {omitted}")));
@@ -193,6 +207,7 @@ impl Conversion<'_> {
             writer.push_line(line)?;
         }
         converted.warnings = [input.warnings(&matcher), writer.finish()?].concat();
+        converted.warn_of_order(matcher.caveats().instants);
         Ok(converted)
     }
 
@@ -221,6 +236,7 @@ impl Conversion<'_> {
         records.sort_by_key(Record::time_ns);
         let mut converted = write_records(records.into_iter().map(Ok), remarks.faults, writer)?;
         converted.warnings.extend(remarks.warnings);
+        converted.warn_of_order(remarks.caveats.instants);
         Ok(converted)
     }
 }

@@ -5,12 +5,26 @@ use std::sync::Arc;
 
 use super::detect::{Detected, SAMPLE_BYTES};
 use super::error::{FormatError, ParseError, Place};
+use super::jepsen::line::Line;
 use super::jepsen::{self, Lines, export};
 use super::order::merge::Merge;
 use super::order::survey::{Watched, survey};
 use super::table::{Audience, Table};
 use super::time::Unit;
 use super::{Format, Input, Order, Reader, Record, etcd, read_ahead};
+
+/// The lines of a history in one of Ordeal's formats, where only the times order the events of different clients.
+struct Exported(std::vec::IntoIter<Line>);
+
+impl Lines for Exported {
+    fn read(&mut self, line: &mut Line) -> Result<bool, ParseError> {
+        self.0.read(line)
+    }
+
+    fn follow_times(&self) -> bool {
+        true
+    }
+}
 
 impl Input {
     /// Returns the lines of all files. `detected` is the result of [`Input::open`].
@@ -24,6 +38,7 @@ impl Input {
         }
         if let Some(mut schema) = detected.schema {
             schema.needs_client_order = self.needs_client_order;
+            schema.has_ordered_rows = self.order == Some(Order::Lines);
             let table = Table::read(detected.stream, schema, audience);
             return Ok(Box::new(table.map_err(|error| self.in_file(error))?));
         }
@@ -69,7 +84,7 @@ impl Input {
 
     fn exported(&self, records: Vec<Record>) -> Result<Box<dyn Lines>, FormatError> {
         let lines = export::lines_of(records).map_err(|detail| self.invalid(Place::START, detail))?;
-        Ok(Box::new(lines.into_iter()))
+        Ok(Box::new(Exported(lines.into_iter())))
     }
 
     /// Reads a file that has a line for each invocation and each completion.

@@ -4,7 +4,7 @@ use super::error::{ParseError, Place};
 use super::jsonl::Header;
 use super::origins::EntryNumbers;
 use super::record::{FaultNote, Record};
-use crate::history::{HistoryBuilder, HistoryError};
+use crate::history::{HistoryBuilder, HistoryError, Instants};
 
 /// The reason why a file could not be loaded into a history.
 pub(crate) enum Halt {
@@ -80,6 +80,8 @@ pub struct Caveats {
     pub(crate) has_initial_writes: bool,
     /// The invocation times of the operations that the file marks as final, in ascending order.
     pub(crate) final_times: Vec<u64>,
+    /// Whether the ids give the order of a client's operations that have identical times.
+    pub(crate) instants: Instants,
     /// Where the file has each operation, which the history does not say.
     pub(crate) entry_numbers: Box<EntryNumbers>,
 }

@@ -12,6 +12,7 @@ use super::jepsen::line::{Function, Kind, Line, is_nemesis};
 use super::jepsen::operations::Op;
 use super::{Form, Format, FormatError, Input, JsonValue};
 use crate::display::Status;
+use crate::history::Instants;
 use crate::operation::{Answer, Call, Operation, Outcome};
 
 /// The operations of a history, in the order of their invocations.
@@ -53,6 +54,8 @@ pub struct UntypedOperation {
     pub invoked_ns: u64,
     /// The time of the completion, if there is one.
     pub returned_ns: Option<u64>,
+    /// Whether the ids give its order among the operations of its client that have the same times.
+    pub instants: Instants,
     /// The time of the invocation as the file has it. `invoked_ns` is adjusted to follow the order of the lines.
     pub written_invoked_ns: Option<u64>,
     /// The same for the completion.
@@ -140,6 +143,9 @@ impl Input {
             })
         })?;
         operations.sort_by_key(|operation| operation.id);
+        for operation in &mut operations {
+            operation.instants = remarks.caveats.instants;
+        }
         unmark_coincidences(&mut operations);
         let incompleteness = remarks.caveats.incompleteness();
         Ok(UntypedHistory { operations, warnings: remarks.warnings, incompleteness })
@@ -207,6 +213,7 @@ fn of_entries(op: &Op, line: &Line) -> UntypedOperation {
         error: line.other("error").map(Form::to_value).unwrap_or_default(),
         invoked_ns: op.invoked_ns.unwrap_or_default(),
         returned_ns: op.returned_ns,
+        instants: Instants::Ordered,
         written_invoked_ns: op.invocation.as_ref().and_then(|invocation| invocation.time_ns),
         written_returned_ns: line.time_ns,
         fields: other_fields(op, line),
@@ -284,6 +291,7 @@ fn of_typed(operation: &Operation, final_times: &[u64]) -> UntypedOperation {
         error,
         invoked_ns: operation.invoked_ns,
         returned_ns,
+        instants: Instants::Ordered,
         written_invoked_ns: Some(operation.invoked_ns),
         written_returned_ns: returned_ns,
         fields: Vec::new(),

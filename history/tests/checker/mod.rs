@@ -16,6 +16,7 @@ mod promises;
 mod proofs;
 mod script;
 mod scripted;
+mod ties;
 mod txn_script;
 mod txns;
 mod txns_agreement;

@@ -301,9 +301,9 @@ fn jepsen_export_replaces_crashed_processes_and_orders_equal_times() {
 {:index 2, :time 20, :type :invoke, :process 2, :f :delete, :value [\"k\" nil]}
 {:index 3, :time 30, :type :invoke, :process 1048576, :f :delete, :value [\"k\" nil], :ordeal/client 1}
 {:index 4, :time 40, :type :invoke, :process 3, :f :delete, :value [\"k\" nil]}
-{:index 5, :time 40, :type :ok, :process 1048576, :f :delete, :value [\"k\" nil], :ordeal/client 1}
-{:index 6, :time 40, :type :ok, :process 2, :f :delete, :value [\"k\" nil]}
-{:index 7, :time 40, :type :invoke, :process 2, :f :delete, :value [\"k\" nil]}
+{:index 5, :time 40, :type :ok, :process 2, :f :delete, :value [\"k\" nil]}
+{:index 6, :time 40, :type :invoke, :process 2, :f :delete, :value [\"k\" nil]}
+{:index 7, :time 40, :type :ok, :process 1048576, :f :delete, :value [\"k\" nil], :ordeal/client 1}
 ";
     assert_eq!(text, expected);
 }

@@ -269,6 +269,7 @@ mod tests {
             error: String::new(),
             invoked_ns,
             returned_ns: Some(invoked_ns + rng.random_range(0..6)),
+            instants: ordeal_history::Instants::Ordered,
             written_invoked_ns: None,
             written_returned_ns: None,
             fields: Vec::new(),

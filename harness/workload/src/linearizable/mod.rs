@@ -10,10 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ordeal_history::check::Analysis;
+use ordeal_history::check::ties::{Span, Ties};
 use ordeal_history::display::{Excerpts, Status, counted, moment, printable};
 use ordeal_history::formats::{JsonValue, UntypedOperation};
-use ordeal_history::linear::{Decision, Entry, Limit, Limits, Model, Stuck, decide};
-use ordeal_history::{Budget, Verdict};
+use ordeal_history::linear::{Decision, Entry, Limit, Limits, Model, Stuck};
+use ordeal_history::{Budget, Instants, Verdict};
 use ordeal_output::secrets;
 use ordeal_system::op::{Completion, Op, Value};
 
@@ -86,6 +87,7 @@ struct InRust<'a, M: Model> {
 struct Key<'a, M: Model> {
     operations: Group<'a>,
     trace: Vec<Entry<M::Op, M::Ret>>,
+    ties: Ties,
 }
 
 impl<M: Model> Linearizable<M> {
@@ -175,12 +177,12 @@ pub(super) fn check_groups<S: Specification>(
     let mut round_steps = FIRST_ROUND_STEPS;
     while !open.is_empty() {
         let is_last = open.len() == 1;
-        for key in std::mem::take(&mut open) {
+        for mut key in std::mem::take(&mut open) {
             let steps = round_steps.saturating_add(STEPS_PER_OPERATION * key.trace.len() as u64);
             limits.steps = if is_last { u64::MAX } else { steps };
             // A failed step of another search does not bear on this one.
             specification.take_error();
-            match decide(specification.initial(), &key.trace, &limits).0 {
+            match key.ties.decide(specification.initial(), &mut key.trace, &limits) {
                 Decision::Order(_) => {}
                 Decision::GaveUp(Limit::Steps, _) => open.push(key),
                 Decision::NoOrder(stuck) if !stop.load(Ordering::Relaxed) => {
@@ -227,7 +229,16 @@ impl<'a, M: Model> Key<'a, M> {
             };
             trace.push(Entry { op: specification.call(operation), called: operation.invoked_ns, returned });
         }
-        Key { operations, trace }
+        let spans = operations.iter().map(|operation| Span {
+            object: 0,
+            client: operation.client,
+            called_ns: operation.invoked_ns,
+            ended_ns: operation.returned_ns,
+            is_acknowledged: operation.status == Status::Ok,
+        });
+        let instants = operations.first().map_or(Instants::Ordered, |operation| operation.instants);
+        let ties = Ties::new(spans.collect(), instants);
+        Key { operations, trace, ties }
     }
 }
 

@@ -101,7 +101,7 @@ fn simulate(seed: u64, length: u64, values: u32, timeout: f64, rollback: f64) ->
 
 fn is_valid(trace: &[Exchange]) -> bool {
     match check(trace, &Budget::default().limits(), &mut Vec::new()) {
-        Found::Valid => true,
+        Found::Valid(_) => true,
         Found::Invalid { .. } => false,
         Found::Unknown(reason) => panic!("{reason}"),
     }

@@ -13,6 +13,7 @@ use crate::check::witness::{Certificate, KeyEntry};
 use crate::cold_sort::ColdSort;
 use crate::display::{self, Excerpts, SHOWN_CHARS_MAX, moment};
 use crate::history::History;
+use crate::history::Instants;
 use crate::linear::{Entry, Limits, Model, ObservedStates};
 use crate::models::key::KeyModel;
 use crate::models::tagged::{Seen, TxnModel, before};
@@ -280,7 +281,9 @@ impl Explain for TxnModel {
 
 /// Returns the number of completions before the first that cannot be linearized, and that operation.
 pub(super) fn prefix(operations: &[&Operation], guess: Option<usize>) -> Option<(usize, OpId)> {
-    let culprit = first_unexplained(operations, guess, &limits(&AtomicBool::new(false)))?;
+    // A history does not say whether its instants are ordered. The lenient reading cannot blame too early.
+    let culprit =
+        first_unexplained(operations, Instants::Unordered, guess, &limits(&AtomicBool::new(false)))?;
     let reached = (culprit.answered_ns()?, culprit.id);
     let before =
         operations.iter().filter(|other| other.answered_ns().is_some_and(|ns| (ns, other.id) < reached));

@@ -13,6 +13,7 @@ use crate::check::decide::{CallKinds, Decision, Evidence, decide};
 use crate::check::problem::prefix_views;
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
 use crate::display::{Excerpts, counted, observed, value_after};
+use crate::history::Instants;
 use crate::linear::Limits;
 use crate::operation::{Call, Operation};
 
@@ -20,14 +21,19 @@ use crate::operation::{Call, Operation};
 const SEARCHED_MAX: usize = 10_000;
 
 /// Explains a key that is not linearizable.
-pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>) -> Anomaly {
+pub(crate) fn explain(
+    operations: &[&Operation],
+    instants: Instants,
+    evidence: &Evidence,
+    limits: &Limits<'_>,
+) -> Anomaly {
     if operations.len() > SEARCHED_MAX && !evidence.operations.is_empty() {
         let blamed = || evidence.operations.iter().map(|&at| operations[at]);
         let named = blamed().find_map(|operation| classify(operations, operation));
         return named.unwrap_or_else(|| unclassified(operations, blamed().next()));
     }
     let stuck = evidence.stuck_at.map(|at| operations[at]).filter(|stuck| stuck.answer().is_some());
-    let first = || first_unexplained(operations, evidence.stuck_at, limits);
+    let first = || first_unexplained(operations, instants, evidence.stuck_at, limits);
     let named = evidence.operations.iter().map(|&at| operations[at]).find(|named| named.answer().is_some());
     let culprit = stuck.filter(|_| operations.len() > SEARCHED_MAX).or_else(first).or(stuck).or(named);
     culprit
@@ -89,6 +95,7 @@ fn in_order_of_return<'a>(operations: &[&'a Operation]) -> Vec<&'a Operation> {
 /// gives up.
 pub(crate) fn first_unexplained<'a>(
     operations: &[&'a Operation],
+    instants: Instants,
     stuck_at: Option<usize>,
     limits: &Limits<'_>,
 ) -> Option<&'a Operation> {
@@ -108,7 +115,7 @@ pub(crate) fn first_unexplained<'a>(
         }
         let last = answered[middle - 1];
         let views = prefix_views(operations, last.answered_ns()?, last.id);
-        match decide(&views, limits).0 {
+        match decide(&views, instants, limits).0 {
             Decision::Order(_) => good = middle,
             Decision::NoOrder(_) => bad = middle,
             Decision::GaveUp(..) => return None,

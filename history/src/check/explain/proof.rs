@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::frontier::{self, CORE_MAX, Frontier};
 use super::{SEARCHED_MAX, append, register};
-use crate::check::decide::{Decision, decide, has_txns, recorded};
+use crate::check::decide::{Decision, by_time, has_txns, recorded};
 use crate::check::problem::at_the_end;
 use crate::check::witness::reduce::only_words;
 use crate::check::witness::{Certificate, KeyEntry, core_of};
@@ -54,7 +54,7 @@ impl Proof {
         let of_prefix = |keep_reads: bool| {
             let prefix = prefix_until(&operations, culprit, keep_reads)?;
             let prefix: Vec<&Operation> = prefix.iter().collect();
-            let Decision::NoOrder(evidence) = decide(&at_the_end(&prefix), &limits).0 else { return None };
+            let Decision::NoOrder(evidence) = by_time(&at_the_end(&prefix), &limits).0 else { return None };
             of_certificate(history, &core_of(&prefix, &evidence, &limits), culprit.id)
         };
         let mut proof = of_named(history, &operations, &named, has_appends)

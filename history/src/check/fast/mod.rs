@@ -29,6 +29,11 @@ pub(crate) enum Fast {
 /// The memory that a fast path needs per operation: a few integers and a hash table slot.
 const BYTES_PER_OPERATION: usize = 96;
 
+/// Whether each operation has the same write before it in every linearization.
+pub(crate) fn has_forced_blocks(views: &[View<'_>]) -> bool {
+    u32::try_from(views.len()).is_ok() && registers::has_forced_blocks(views)
+}
+
 /// Decides a key, or returns `None` if no fast path applies.
 pub(crate) fn decide(views: &[View<'_>], memory_bytes: usize) -> Option<Fast> {
     if views.is_empty()

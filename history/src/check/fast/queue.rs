@@ -14,13 +14,18 @@ const NAMED_MAX: usize = 4;
 const ITEM_CHARS: usize = 60;
 
 /// Decides a queue. Only one whose items repeat needs the search.
-pub(in crate::check) fn check(initial: &Draining, trace: &Trace<Draining>, limits: &Limits<'_>) -> Found {
+pub(in crate::check) fn check(
+    initial: &Draining,
+    trace: &Trace<Draining>,
+    limits: &Limits<'_>,
+    may_minimize: bool,
+) -> Found {
     match initial.decide_distinct(trace) {
         Some(Ok(order)) => replayed(initial, trace, &order),
         Some(Err(Violation { anomaly, answered, open })) => {
             Found::Invalid { reason: Some(sentence(&anomaly)), culprits: answered, open }
         }
-        None => search(initial, trace, limits, true),
+        None => search(initial, trace, limits, may_minimize),
     }
 }
 

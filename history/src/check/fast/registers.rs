@@ -70,6 +70,12 @@ pub(super) fn decide(views: &[View<'_>]) -> Option<Fast> {
     key.linearize()
 }
 
+/// Whether each value is written once, and each result names the value that it found.
+pub(super) fn has_forced_blocks(views: &[View<'_>]) -> bool {
+    let is_valueless = |view: &View<'_>| matches!(view.answer(), Some((_, Answer::CasFailed(None))));
+    !views.iter().any(is_valueless) && Key::with_writers(views).is_some()
+}
+
 fn called(view: &View<'_>) -> u64 {
     view.operation.invoked_ns
 }

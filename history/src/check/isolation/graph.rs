@@ -2,11 +2,12 @@
 //!
 //! Two relations would need a quadratic number of edges, so they pass through auxiliary nodes: real-time
 //! order through a chain of instants, and "all these readers precede all these writers" through a hub.
+//! So does the order of a process, behind transactions that it ran in an unknown order.
 
 use rustc_hash::FxHashMap;
 
 use super::model::{Class, Order};
-use super::transactions::{Node, OpIndex, Status, Transactions, index};
+use super::transactions::{Atom, Node, OpIndex, Status, Transactions, index};
 
 /// Marks an absent index.
 pub(super) const NONE: u32 = u32::MAX;
@@ -57,6 +58,21 @@ pub(super) struct Graph {
     pub edges: Vec<Edge>,
 }
 
+/// The committed transactions of one process so far.
+#[derive(Default)]
+struct Session {
+    /// The last one, or several in an unknown order.
+    latest: Vec<Node>,
+    /// What precedes those.
+    previous: Option<Committed>,
+}
+
+/// A transaction, or an auxiliary node that follows several.
+struct Committed {
+    node: Node,
+    completed: u64,
+}
+
 impl Graph {
     /// Adds a data dependency, unless both operations are in one transaction.
     pub fn depend(&mut self, txns: &Transactions, label: Label, from: OpIndex, to: OpIndex) {
@@ -94,21 +110,38 @@ impl Graph {
         }
     }
 
-    /// Links each transaction to the last one that its process committed.
+    /// Links each transaction to the last one that its process committed, or to the last ones if their order is unknown.
     pub fn add_process_order(&mut self, txns: &Transactions) {
-        let mut last = FxHashMap::default();
+        let mut sessions: FxHashMap<Atom, Session> = FxHashMap::default();
         for (txn, header) in (0..).zip(&txns.headers) {
-            let previous = match (header.process, header.status) {
-                (Some(process), Status::Committed) => last.insert(process, txn),
-                (Some(process), Status::Unknown) => last.get(&process).copied(),
-                _ => None,
-            };
-            let has_ended =
-                |&other: &Node| header.invoked.is_none_or(|at| txns.header(other).completed <= at);
-            if let Some(previous) = previous.filter(has_ended) {
-                self.link(previous, txn, Label::Process, [NONE; 2]);
+            let Some(process) = header.process.filter(|_| header.status != Status::Aborted) else { continue };
+            let session = sessions.entry(process).or_default();
+            if !session.latest.first().is_some_and(|&latest| txns.are_unordered(latest, txn)) {
+                self.close(session, txns);
+            }
+            if let Some(previous) = &session.previous
+                && header.invoked.is_none_or(|invoked| previous.completed <= invoked)
+            {
+                self.link(previous.node, txn, Label::Process, [NONE; 2]);
+            }
+            if header.status == Status::Committed {
+                session.latest.push(txn);
             }
         }
+    }
+
+    /// Makes the latest transactions of a session precede all further ones.
+    fn close(&mut self, session: &mut Session, txns: &Transactions) {
+        let Some(&first) = session.latest.first() else { return };
+        let mut node = first;
+        if session.latest.len() > 1 {
+            node = self.add_node();
+            for &txn in &session.latest {
+                self.link(txn, node, Label::Process, [NONE; 2]);
+            }
+        }
+        session.previous = Some(Committed { node, completed: txns.header(first).completed });
+        session.latest.clear();
     }
 
     /// Makes each transaction reachable from all that completed before its invocation.

@@ -58,7 +58,7 @@ impl FinalRead {
     /// Whether it proves the loss of a committed write. `replaced` is a version that is known to precede that write.
     fn lacks(&self, txns: &Transactions, write: OpIndex, replaced: Option<Atom>) -> bool {
         let write = txns.op(write);
-        if txns.header(write.txn).completed >= self.invoked {
+        if !txns.precedes(write.txn, txns.op(self.op).txn) {
             return false;
         }
         match (txns.op(self.op).access, write.access) {

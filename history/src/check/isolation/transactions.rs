@@ -8,6 +8,7 @@ use std::ops::Range;
 use rustc_hash::FxHashMap;
 
 use crate::check::report::Counts;
+use crate::history::Instants;
 
 /// An interned key, value or process name. Valid only for the [`Transactions`] that returned it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -77,6 +78,8 @@ pub struct Transactions {
     pub(super) initial: Option<Atom>,
     /// The committed transactions that are final reads, each with the node that answered it.
     pub(super) final_reads: FxHashMap<Node, Option<Atom>>,
+    /// Whether transactions of one process with identical times were added in the order in which it ran them.
+    pub(crate) instants: Instants,
     key_ids: FxHashMap<Atom, u32>,
     names: Vec<Box<str>>,
     atoms: HashMap<Box<str>, Atom>,
@@ -173,6 +176,24 @@ impl Transactions {
 
     pub(super) fn header(&self, txn: Node) -> &Header {
         &self.headers[txn as usize]
+    }
+
+    /// Whether two committed transactions of one process may have run in either order.
+    pub(super) fn are_unordered(&self, one: Node, other: Node) -> bool {
+        let time = self.header(one).completed;
+        let is_instant = |header: &Header| header.invoked == Some(time) && header.completed == time;
+        self.instants == Instants::Unordered && is_instant(self.header(one)) && is_instant(self.header(other))
+    }
+
+    /// Whether one transaction committed before another began, by their times or else by the order of their process.
+    pub(super) fn precedes(&self, one: Node, other: Node) -> bool {
+        let first = self.header(one);
+        let second = self.header(other);
+        let is_own = first.process.is_some() && first.process == second.process && one < other;
+        second.invoked.is_some_and(|invoked| {
+            first.completed < invoked
+                || (first.completed == invoked && is_own && !self.are_unordered(one, other))
+        })
     }
 
     pub(super) fn ops_of(&self, txn: Node) -> Range<OpIndex> {

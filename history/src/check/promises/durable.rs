@@ -71,6 +71,9 @@ pub(super) fn reads_missing_acknowledged_updates<'a>(
     reads.filter_map(|read| Some((read, checker.missed(read)?))).collect()
 }
 
+/// The latest writes of a value that say how fresh a read of it is. Some values are written very often.
+const WRITERS_COMPARED: usize = 16;
+
 /// The last final read from one node.
 struct Replica<'a> {
     read: &'a Observation<'a>,
@@ -80,7 +83,18 @@ struct Replica<'a> {
 
 /// Returns the final state of each node, in the order of the reads.
 fn replicas<'a>(key: &'a Key<'a>, final_reads: FinalReads<'_>) -> Vec<Replica<'a>> {
-    let mut reads = key.observations.iter().filter(|seen| seen.role == Role::Read);
+    let mut reads = Vec::from_iter(key.observations.iter().filter(|seen| seen.role == Role::Read));
+    // Of the reads that began at one time, the freshest may have been the last, whatever the order of the file.
+    let freshness = |read: &Observation<'_>| {
+        let parse = key.parses(read.text).first()?;
+        let writers = key.texts[parse.base].writers.iter().rev().take(WRITERS_COMPARED);
+        let acknowledged_ns = writers.map(|&writer| key.updates[writer].acknowledged_ns).max();
+        Some((acknowledged_ns, parse.pieces.len(), key.texts[read.text].text))
+    };
+    for tied in reads.chunk_by_mut(|one, other| one.invoked_ns == other.invoked_ns) {
+        tied.sort_by_cached_key(|read| freshness(read));
+    }
+    let mut reads = reads.into_iter();
     let reads: Vec<&Observation<'_>> = match final_reads {
         FinalReads::From(from_ns) => reads.filter(|read| read.invoked_ns >= shifted(from_ns)).collect(),
         FinalReads::Marked(times) => {

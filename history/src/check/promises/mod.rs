@@ -20,6 +20,7 @@ mod key;
 mod regular;
 mod schedule;
 mod sequential;
+pub(super) mod tied;
 mod write_order;
 
 use std::time::Instant;
@@ -61,7 +62,7 @@ pub fn check_durability(history: &History, final_from_ns: Option<u64>) -> Analys
 ///
 /// The stages run from the cheapest to the most expensive, and share the budget. The first stage that finds a
 /// violation is the last to run. Without a violation, the history is valid unless a stage has left it undecided.
-pub(super) fn check(
+fn check(
     history: &History,
     promise: Consistency,
     final_reads: FinalReads<'_>,

@@ -64,7 +64,7 @@ impl Rules for Bounds {
         // The negative and the positive sum of the adds that may take effect between the start of `first` and
         // the end of `last`.
         let open = |first: &Witness, last: &Witness| {
-            let (invoked, done) = (attempted.before(last.returned_ns), acknowledged.before(first.invoked_ns));
+            let (invoked, done) = (attempted.until(last.returned_ns), acknowledged.before(first.invoked_ns));
             (invoked[0] - done[0])..=(invoked[1] - done[1])
         };
         let bounds = |read: &Witness| {
@@ -75,7 +75,7 @@ impl Rules for Bounds {
         // Under real time, a last read that is not marked as final is a read like any other.
         let is_end_known = finals.marking != Marking::LastRead || promise < Consistency::Linearizable;
         for (read, value) in counter.reads() {
-            let (bounds, [low, high]) = (bounds(read), attempted.before(read.returned_ns));
+            let (bounds, [low, high]) = (bounds(read), attempted.until(read.returned_ns));
             let sentence = |noun: &str| {
                 format!("the {noun} {read} returned {value}, but the adds until then allow {}", span(&bounds))
             };
@@ -156,7 +156,7 @@ impl Rules for Sums {
         }
         let attempted = counter.attempted();
         for (read, value) in counter.reads() {
-            let [low, high] = attempted.before(read.returned_ns);
+            let [low, high] = attempted.until(read.returned_ns);
             if !(low..=high).contains(&value) && binding.iter().all(|(other, _)| other.id != read.id) {
                 findings.violation("impossible read", &[read], || {
                     format!("the read {read} returned {value}, but the adds until then allow {low} to {high}")
@@ -248,7 +248,7 @@ impl Counter {
         let (attempted, mut excesses) = (self.attempted(), [Horizon::default(), Horizon::default()]);
         for (read, value) in self.reads() {
             let ([low, high], [min, max]) =
-                (acknowledged.before(read.returned_ns), attempted.before(read.returned_ns));
+                (acknowledged.until(read.returned_ns), attempted.until(read.returned_ns));
             if (min..=max).contains(&value) && !(low..=high).contains(&value) {
                 excesses[usize::from(value > high)].raise(((low - value).max(value - high), value), read);
             }
@@ -281,9 +281,15 @@ impl Counter {
             floor: i128,
         }
         let mut sessions: FxHashMap<u32, Session<'_>> = FxHashMap::default();
-        let mut adds = self.adds.iter().filter(|(add, _)| add.has_succeeded()).peekable();
-        for (read, value) in self.reads() {
-            while let Some((add, delta)) = adds.next_if(|(add, _)| add.returned_ns < read.returned_ns) {
+        // Several operations of a process may end at one time.
+        let position = |at: &Witness| (at.returned_ns, at.invoked_ns, at.id);
+        let mut adds = Vec::from_iter(self.adds.iter().filter(|(add, _)| add.has_succeeded()));
+        adds.sort_by_key(|(add, _)| position(add));
+        let mut adds = adds.into_iter().peekable();
+        let mut reads = Vec::from_iter(self.reads());
+        reads.sort_by_key(|(read, _)| position(read));
+        for (read, value) in reads {
+            while let Some((add, delta)) = adds.next_if(|(add, _)| position(add) < position(read)) {
                 let session = sessions.entry(add.client).or_default();
                 (session.add, session.floor) = (Some(add), session.floor + delta);
             }
@@ -337,7 +343,12 @@ impl Totals {
     }
 
     fn before(&self, time_ns: u64) -> [i128; 2] {
-        let count = self.0.partition_point(|(other_ns, _)| *other_ns < time_ns);
+        time_ns.checked_sub(1).map_or([0; 2], |time_ns| self.until(time_ns))
+    }
+
+    /// Includes `time_ns`, since an add that begins as a read ends is concurrent with it.
+    fn until(&self, time_ns: u64) -> [i128; 2] {
+        let count = self.0.partition_point(|(other_ns, _)| *other_ns <= time_ns);
         self.0[..count].last().map_or([0; 2], |(_, sums)| *sums)
     }
 }

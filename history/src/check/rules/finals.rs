@@ -40,7 +40,9 @@ impl Finals {
                 Marking::LastRead => (None, 0),
                 _ => read.node.as_deref().map_or((None, read.client), |node| (Some(node), 0)),
             };
-            if latest.get(&replica).is_none_or(|(other, _)| other.invoked_ns < read.invoked_ns) {
+            // Of the reads that began at one time, the freshest may have been the last, whatever the order of the file.
+            let lateness = |read: &Witness| (read.invoked_ns, read.extent, read.returned_ns);
+            if latest.get(&replica).is_none_or(|(other, _)| lateness(other) < lateness(read)) {
                 latest.insert(replica, (read, data));
             }
         }

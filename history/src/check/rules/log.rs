@@ -401,8 +401,10 @@ impl Log {
     /// Checks that each listed offset was committed, and not superseded by a higher commit before the listing.
     fn check_listings(&self, findings: &mut Findings) {
         for (listed, at) in &self.listings {
-            let same =
-                self.commits.iter().filter(|(it, by)| Some(*it) == *listed && by.invoked_ns < at.returned_ns);
+            let same = self
+                .commits
+                .iter()
+                .filter(|(it, by)| Some(*it) == *listed && by.invoked_ns <= at.returned_ns);
             let since_ns = same.map(|(_, commit)| commit.returned_ns).max();
             let supersedes = |(offset, commit): &&Position| {
                 Some(*offset) > *listed

@@ -23,6 +23,7 @@ mod sequence;
 mod set;
 #[cfg(test)]
 mod tests;
+mod tied;
 mod unanswered;
 mod watch;
 
@@ -44,6 +45,7 @@ use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::{Form, FormatError, Input, Remarks};
 use crate::history::History;
+use crate::linear::Limits;
 use crate::models::ModelKind;
 use crate::operation::{Answer, Call, Claim, Outcome};
 
@@ -109,65 +111,111 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks), CheckErr
         let message = format!("the model {} takes no --initial\nhint: leave it out", pipeline.model);
         return Err(CheckError::Options(message));
     }
-    let (analysis, remarks, keys) = pipeline.input.retrying(|input| apply_rules(pipeline, input))?;
+    let limits = Limits { stop: pipeline.interim.stop_flag(), ..pipeline.budget.limits() };
+    let Scanned { mut analysis, remarks, keys, has_ties } =
+        pipeline.input.retrying(|input| scan(pipeline, input))?;
     pipeline.require_keys(keys.into_iter())?;
+    if has_ties {
+        analysis = tied::check(pipeline, analysis, remarks.caveats.instants, &limits)?;
+    }
     Ok((analysis, remarks))
 }
 
-/// Reads the history once. If keys are selected, also returns all that occur.
-fn apply_rules(
-    pipeline: &Pipeline,
-    input: &Input,
-) -> Result<(Analysis, Remarks, BTreeSet<String>), FormatError> {
-    let mut checker = checker(pipeline);
+/// The result of the rules on the times of the file.
+struct Scanned {
+    analysis: Analysis,
+    remarks: Remarks,
+    /// All keys that occur, if some are selected.
+    keys: BTreeSet<String>,
+    has_ties: bool,
+}
+
+/// Reads the history once.
+fn scan(pipeline: &Pipeline, input: &Input) -> Result<Scanned, FormatError> {
     // An earlier attempt may have misread the file.
     pipeline.interim.set(None);
-    let mut findings = Findings { interim: pipeline.interim.clone(), ..Findings::default() };
-    findings.permits_losses = pipeline.consistency() == Some(Consistency::Convergent);
-    let mut counts = Counts::default();
-    let (mut nodes, mut keys) = (FxHashSet::default(), BTreeSet::new());
-    let mut unanswered = Unanswered::default();
-    let mut keyless = Keyless::default();
+    let mut application = Application::new(pipeline);
+    let mut keys = BTreeSet::new();
+    let mut detector = tied::TieDetector::default();
     // A put returns its revision. Only for transactions does the reader not take that for the value written.
     let remarks = input.scan(pipeline.model == ModelKind::Watch, |op, line| {
-        keyless.add(op);
         if !pipeline.keys.is_empty() {
-            let Some(key) = op.key.as_ref().map(Form::to_value) else { return Ok(()) };
-            let is_selected = pipeline.selects(&key);
-            keys.insert(key);
-            if !is_selected {
-                return Ok(());
+            keys.extend(op.key.as_ref().map(Form::to_value));
+        }
+        detector.add(op);
+        application.add(op, line)
+    })?;
+    Ok(Scanned { analysis: application.finish(), remarks, keys, has_ties: detector.has_ties })
+}
+
+/// One application of a model's rules to a history.
+struct Application<'a> {
+    pipeline: &'a Pipeline,
+    checker: Box<dyn Checker>,
+    findings: Findings,
+    counts: Counts,
+    nodes: FxHashSet<Rc<str>>,
+    unanswered: Unanswered,
+    keyless: Keyless,
+}
+
+impl<'a> Application<'a> {
+    fn new(pipeline: &'a Pipeline) -> Self {
+        let permits_losses = pipeline.consistency() == Some(Consistency::Convergent);
+        Application {
+            pipeline,
+            checker: checker(pipeline),
+            findings: Findings { permits_losses, interim: pipeline.interim.clone(), ..Findings::default() },
+            counts: Counts::default(),
+            nodes: FxHashSet::default(),
+            unanswered: Unanswered::default(),
+            keyless: Keyless::default(),
+        }
+    }
+
+    /// Takes an operation when it completes. An error means that it does not fit the model.
+    fn add(&mut self, op: &Op, line: &Line) -> Result<(), String> {
+        let pipeline = self.pipeline;
+        self.keyless.add(op);
+        if !pipeline.keys.is_empty() && !op.key.as_ref().is_some_and(|key| pipeline.selects(&key.to_value()))
+        {
+            return Ok(());
+        }
+        self.counts.operations += 1;
+        *match op.status {
+            Status::Ok => &mut self.counts.ok,
+            Status::Failed => &mut self.counts.failed,
+            Status::Unknown => &mut self.counts.unknown,
+        } += 1;
+        let at = Witness::of(op, &mut self.nodes);
+        if at.is_final {
+            self.unanswered.add(op.key.as_ref(), &at, op.status == Status::Ok);
+        }
+        self.checker
+            .add(op, line, at, &mut self.findings)
+            .map_err(|detail| format!("{}: {detail}", pipeline.model))
+    }
+
+    fn finish(mut self) -> Analysis {
+        let pipeline = self.pipeline;
+        let mut conclusion = self.checker.finish(&mut self.findings);
+        for read in self.unanswered.reads() {
+            let sentence = || format!("the final read {read} never succeeded");
+            if pipeline.model.is_maelstrom() {
+                self.findings.strict("failed final read", &[read], sentence);
+            } else {
+                conclusion.warnings.push(sentence());
             }
         }
-        counts.operations += 1;
-        *match op.status {
-            Status::Ok => &mut counts.ok,
-            Status::Failed => &mut counts.failed,
-            Status::Unknown => &mut counts.unknown,
-        } += 1;
-        let at = Witness::of(op, &mut nodes);
-        if at.is_final {
-            unanswered.add(op.key.as_ref(), &at, op.status == Status::Ok);
+        let mut analysis = self.findings.into_analysis(conclusion, pipeline.strictness == Strictness::Strict);
+        // Maelstrom's workloads do not divide a history by key.
+        if !pipeline.model.is_maelstrom()
+            && let Some(doubt) = self.keyless.doubt()
+        {
+            analysis.mark_unknown(&doubt);
         }
-        checker.add(op, line, at, &mut findings).map_err(|detail| format!("{}: {detail}", pipeline.model))
-    })?;
-    let mut conclusion = checker.finish(&mut findings);
-    for read in unanswered.reads() {
-        let sentence = || format!("the final read {read} never succeeded");
-        if pipeline.model.is_maelstrom() {
-            findings.strict("failed final read", &[read], sentence);
-        } else {
-            conclusion.warnings.push(sentence());
-        }
+        Analysis { counts: self.counts, ..analysis }
     }
-    let mut analysis = findings.into_analysis(conclusion, pipeline.strictness == Strictness::Strict);
-    // Maelstrom's workloads do not divide a history by key.
-    if !pipeline.model.is_maelstrom()
-        && let Some(doubt) = keyless.doubt()
-    {
-        analysis.mark_unknown(&doubt);
-    }
-    Ok((Analysis { counts, ..analysis }, remarks, keys))
 }
 
 /// Turns errors into observations of the key, and returns whether there were any. To Maelstrom they only mean that
@@ -242,6 +290,8 @@ struct Witness {
     returned_ns: u64,
     /// Whether it ran after all faults had ended and the system had had time to converge.
     is_final: bool,
+    /// The number that it returned, or the size of the collection. Among reads, it suggests which is the freshest.
+    extent: i64,
 }
 
 impl Witness {
@@ -260,6 +310,10 @@ impl Witness {
             invoked_ns: op.invoked_ns.unwrap_or_default(),
             returned_ns: op.ok().and(op.returned_ns).unwrap_or(u64::MAX),
             is_final: op.final_mark == Some(true),
+            extent: match &op.result {
+                Form::Vector(parts) | Form::Set(parts) => i64::try_from(parts.len()).unwrap_or(i64::MAX),
+                result => result.integer().unwrap_or(0),
+            },
         }
     }
 

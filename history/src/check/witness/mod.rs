@@ -7,7 +7,7 @@ pub(crate) mod txn;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use crate::check::decide::{CallKinds, Decision, Evidence, decide, recorded, trace_of};
+use crate::check::decide::{CallKinds, Decision, Evidence, by_time, recorded, trace_of};
 use crate::check::problem::at_the_end;
 use crate::check::witness::reduce::{
     Groups, Suffix, Words, as_blind_write, minimize_set, only_words, revealed_state, shortest_failing_suffix,
@@ -186,7 +186,7 @@ fn core_of_appends(operations: &[&Operation], limits: &Limits<'_>) -> Certificat
 
 fn fails(operations: &[&Operation], limits: &Limits<'_>) -> bool {
     Instant::now() < limits.deadline
-        && matches!(decide(&at_the_end(operations), limits).0, Decision::NoOrder(_))
+        && matches!(by_time(&at_the_end(operations), limits).0, Decision::NoOrder(_))
 }
 
 fn shrink(subset: &[&Operation], limits: &Limits<'_>) -> Certificate {

@@ -48,6 +48,7 @@ use super::edn::parser::Syntax;
 use super::edn::stream::Forms;
 use super::error::ParseError;
 use super::{Form, Format};
+use crate::history::Instants;
 use dialect::Dialect;
 use line::Line;
 
@@ -69,6 +70,11 @@ pub(crate) trait Lines {
     /// Whether the lines were sorted by their times, so that equal times are concurrent.
     fn follow_times(&self) -> bool {
         false
+    }
+
+    /// Whether the lines give the order of a client's operations that have identical times.
+    fn instants(&self) -> Instants {
+        Instants::Ordered
     }
 
     /// Returns the clients as the file names them, if the processes are not simply those.

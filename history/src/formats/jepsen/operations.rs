@@ -207,6 +207,7 @@ impl Matcher {
             omitted: self.omitted(),
             written_times: self.clock.adjusted.clone(),
             final_times: self.final_times.iter().copied().collect(),
+            instants: self.lines.instants(),
             ..Caveats::default()
         }
     }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use crate::formats::order::{Moment, sort_tie};
 use crate::formats::record::Record;
 use crate::operation::{ClientId, Event, OpId};
 
@@ -58,23 +59,26 @@ impl InOrder {
     }
 }
 
-/// Puts calls before returns, except for a call whose client returned from another at the same time.
+/// Orders records with one time by the same rule as the lines of a file. Faults come last.
 fn calls_first(records: Vec<Record>, open: &mut HashMap<OpId, ClientId>) -> Vec<Record> {
-    let (mut calls, mut others) = (Vec::new(), Vec::new());
-    let mut returned = Vec::new();
-    for record in records {
-        match &record {
+    let mut moments = Vec::with_capacity(records.len());
+    for (position, record) in records.iter().enumerate() {
+        let (client, is_invocation) = match record {
             Record::Event(Event::Invoke { op, client, .. }) => {
                 open.insert(*op, *client);
-                if returned.contains(client) { others.push(record) } else { calls.push(record) }
+                (*client, true)
             }
-            Record::Event(Event::Return { op, .. }) => {
-                returned.extend(open.remove(op));
-                others.push(record);
-            }
-            Record::Fault(_) => others.push(record),
-        }
+            Record::Event(Event::Return { op, .. }) => (open.remove(op).unwrap_or(ClientId::INITIAL), false),
+            Record::Fault(_) => continue,
+        };
+        moments.push(Moment { time_ns: record.time_ns(), position, process: client.0, is_invocation });
     }
-    calls.append(&mut others);
-    calls
+    if records.len() == 1 {
+        return records;
+    }
+    sort_tie(&mut moments);
+    let mut records = Vec::from_iter(records.into_iter().map(Some));
+    let mut sorted = Vec::from_iter(moments.iter().filter_map(|moment| records[moment.position].take()));
+    sorted.extend(records.into_iter().flatten());
+    sorted
 }

@@ -10,6 +10,7 @@ use crate::formats::Form;
 use crate::formats::error::{ParseError, Place};
 use crate::formats::jepsen::Lines;
 use crate::formats::jepsen::line::{CLIENT_FIELD, ID_FIELD, Kind, Line, is_nemesis};
+use crate::history::Instants;
 
 /// Collects the lines of files.
 #[derive(Default)]
@@ -20,6 +21,7 @@ pub(crate) struct Merge {
     names: Vec<Form>,
     omitted: Vec<String>,
     warnings: Vec<String>,
+    instants: Instants,
 }
 
 /// Lines in the order of their times.
@@ -28,6 +30,7 @@ pub(crate) struct Merged {
     moments: std::vec::IntoIter<Moment>,
     omitted: Vec<String>,
     warnings: Vec<String>,
+    instants: Instants,
 }
 
 impl Merge {
@@ -72,6 +75,9 @@ impl Merge {
                 None => omitted,
             });
         }
+        if lines.instants() == Instants::Unordered {
+            self.instants = Instants::Unordered;
+        }
         for warning in lines.warnings() {
             self.warn(&warning);
         }
@@ -90,8 +96,8 @@ impl Merge {
             return Err(ParseError::at(place, distant.describe(), DistantTimes::HINT));
         }
         self.rename_namesakes();
-        let Merge { lines, moments, omitted, warnings, .. } = self;
-        Ok(Merged { lines, moments: moments.into_iter(), omitted, warnings })
+        let Merge { lines, moments, omitted, warnings, instants, .. } = self;
+        Ok(Merged { lines, moments: moments.into_iter(), omitted, warnings, instants })
     }
 
     /// Gives an unused number to each client that has no name, or that of an earlier one.
@@ -130,6 +136,10 @@ impl Lines for Merged {
 
     fn follow_times(&self) -> bool {
         true
+    }
+
+    fn instants(&self) -> Instants {
+        self.instants
     }
 }
 

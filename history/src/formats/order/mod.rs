@@ -15,9 +15,9 @@ pub use split::Relation;
 /// What decides the order of the events in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// The order of the lines, as for Jepsen's checkers.
+    /// The order of the lines, as for Jepsen's checkers. In a table, it orders only a client's rows with equal times.
     Lines,
-    /// The times. Events with equal times are concurrent.
+    /// The times. Events of different clients with equal times are concurrent.
     Times,
 }
 
@@ -81,7 +81,8 @@ pub(super) fn sort(moments: &mut [Moment]) -> Result<(), DistantTimes> {
     }
 }
 
-fn sort_tie(tie: &mut [Moment]) {
+/// Orders events with one time. Where they can be concurrent, a reader of the lines then finds them so.
+pub(super) fn sort_tie(tie: &mut [Moment]) {
     tie.sort_unstable_by_key(|moment| (moment.process, moment.position));
     let mut opening = Vec::new();
     let mut between = Vec::new();

@@ -26,6 +26,7 @@ use super::error::ParseError;
 use super::jepsen::Lines;
 use super::jepsen::line::{Kind, Line};
 use super::order::{self, DistantTimes, Moment};
+use crate::history::Instants;
 
 /// The operations of a file, as a source of lines.
 pub(super) struct Table {
@@ -35,6 +36,7 @@ pub(super) struct Table {
     functions: Vec<Form>,
     processes: Vec<Form>,
     clients: Vec<Form>,
+    instants: Instants,
     omitted: Option<String>,
     warnings: Vec<String>,
 }
@@ -96,10 +98,7 @@ impl Table {
                 Err(error) => return Err(error),
             }
         }
-        let times = |operation: &Operation| (operation.call_ns, operation.return_ns);
-        if !operations.is_sorted_by_key(times) {
-            operations.sort_by_cached_key(times);
-        }
+        clients::sort(&mut operations, &schema);
         let clients = Clients::assign(&mut operations, &decoder.clients.forms, &schema);
         let mut moments = moments(&operations);
         if let Err(distant) = order::sort(&mut moments)
@@ -115,6 +114,7 @@ impl Table {
             functions: decoder.function_names(),
             processes: clients.processes,
             clients: decoder.clients.forms,
+            instants: clients.instants,
             omitted: rows.omitted(),
             warnings: warnings.into_iter().flatten().collect(),
         })
@@ -160,6 +160,10 @@ impl Lines for Table {
 
     fn follow_times(&self) -> bool {
         true
+    }
+
+    fn instants(&self) -> Instants {
+        self.instants
     }
 
     fn clients(&self) -> Option<&[Form]> {

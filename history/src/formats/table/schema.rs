@@ -50,6 +50,8 @@ pub(crate) struct Schema {
     pub(crate) starts_at_zero: bool,
     /// Whether the check relies on the order of each client, so that none may be made up.
     pub(crate) needs_client_order: bool,
+    /// Whether the user says that a client's rows with equal times are in the order of the file.
+    pub(crate) has_ordered_rows: bool,
     /// The unit that the fractions of the times suggest.
     pub(crate) implied_unit: Option<Unit>,
     call_unit: Option<Unit>,
@@ -81,6 +83,7 @@ impl Schema {
             is_porcupine: false,
             starts_at_zero: false,
             needs_client_order: false,
+            has_ordered_rows: false,
             implied_unit: None,
             call_unit: None,
             return_unit: None,

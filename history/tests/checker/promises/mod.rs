@@ -1,8 +1,8 @@
 //! Tests the promises below linearizability: one script per rule, and random histories against brute force.
 
 mod conversion;
-mod oracle;
-mod regular;
+pub mod oracle;
+pub mod regular;
 mod rules;
 mod simulation;
 

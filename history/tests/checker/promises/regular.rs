@@ -48,6 +48,12 @@ fn regular_agrees_with_its_definition_and_lies_between_durable_and_linearizable(
     assert!(counts.iter().all(|count| *count >= 20), "{counts:?}");
 }
 
+/// Whether the reads of a register without appends are fresh enough.
+pub fn is_regular_register(operations: &[&Operation]) -> bool {
+    let writes = Vec::from_iter(operations.iter().copied().filter(|operation| written(operation).is_some()));
+    has_write_order(&mut Vec::new(), &writes, operations)
+}
+
 /// Returns a script whose writes overlap and repeat their values, and whose reads return recent ones.
 fn concurrent_writes(seed: u64) -> String {
     let mut rng = Pcg64::seed_from_u64(seed);

@@ -12,7 +12,12 @@ use crate::models::{Bank, BankRet};
 const NEGATIVE: u64 = u64::MAX;
 
 /// Decides a bank.
-pub(in crate::check) fn check(bank: &Bank, trace: &Trace<Bank>, limits: &Limits<'_>) -> Found {
+pub(in crate::check) fn check(
+    bank: &Bank,
+    trace: &Trace<Bank>,
+    limits: &Limits<'_>,
+    may_minimize: bool,
+) -> Found {
     for (at, entry) in trace.iter().enumerate() {
         if let Some((_, BankRet::Balances(balances))) = &entry.returned
             && let Some(reason) = defect(bank, balances)
@@ -22,7 +27,7 @@ pub(in crate::check) fn check(bank: &Bank, trace: &Trace<Bank>, limits: &Limits<
     }
     match beam::linearize(bank, trace, limits) {
         Some(order) => replayed(bank, trace, &order),
-        None => search(bank, trace, limits, true),
+        None => search(bank, trace, limits, may_minimize),
     }
 }
 
