@@ -225,6 +225,7 @@ impl Matcher {
             written_times: self.clock.adjusted.clone(),
             notation: self.notation.clone(),
             final_times: self.final_times.iter().copied().collect(),
+            instants: self.lines.instants(),
             ..Caveats::default()
         }
     }

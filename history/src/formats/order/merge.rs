@@ -13,6 +13,7 @@ use crate::formats::error::{ParseError, Place};
 use crate::formats::jepsen::Lines;
 use crate::formats::jepsen::line::{CLIENT_FIELD, ID_FIELD, Kind, Line, is_nemesis};
 use crate::formats::legend::{Legend, MergedLegend};
+use crate::history::Instants;
 
 /// Collects the lines of files.
 #[derive(Default)]
@@ -24,6 +25,7 @@ pub(crate) struct Merge {
     legend: Option<MergedLegend>,
     omitted: Vec<String>,
     warnings: Vec<String>,
+    instants: Instants,
 }
 
 /// Lines in the order of their times.
@@ -33,6 +35,7 @@ pub(crate) struct Merged {
     omitted: Vec<String>,
     warnings: Vec<String>,
     legend: Option<Legend>,
+    instants: Instants,
 }
 
 impl Merge {
@@ -77,6 +80,9 @@ impl Merge {
                 None => omitted,
             });
         }
+        if lines.instants() == Instants::Unordered {
+            self.instants = Instants::Unordered;
+        }
         for warning in lines.warnings() {
             self.warn(&warning);
         }
@@ -105,8 +111,8 @@ impl Merge {
         }
         self.rename_namesakes();
         let legend = self.legend.take().map(|legend| legend.finish(&self.names));
-        let Merge { lines, moments, omitted, warnings, .. } = self;
-        Ok(Merged { lines, moments: moments.into_iter(), omitted, warnings, legend })
+        let Merge { lines, moments, omitted, warnings, instants, .. } = self;
+        Ok(Merged { lines, moments: moments.into_iter(), omitted, warnings, legend, instants })
     }
 
     /// Gives an unused number to each client that has no name, or that of an earlier one.
@@ -154,6 +160,10 @@ impl Lines for Merged {
 
     fn follow_times(&self) -> bool {
         true
+    }
+
+    fn instants(&self) -> Instants {
+        self.instants
     }
 }
 

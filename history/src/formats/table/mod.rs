@@ -27,6 +27,7 @@ use super::jepsen::Lines;
 use super::jepsen::line::{Kind, Line};
 use super::legend::Legend;
 use super::order::{self, DistantTimes, Moment};
+use crate::history::Instants;
 
 /// The operations of a file, as a source of lines.
 pub(super) struct Table {
@@ -37,6 +38,7 @@ pub(super) struct Table {
     processes: Vec<Form>,
     clients: Vec<Form>,
     legend: Option<Legend>,
+    instants: Instants,
     omitted: Option<String>,
     warnings: Vec<String>,
 }
@@ -98,10 +100,7 @@ impl Table {
                 Err(error) => return Err(error),
             }
         }
-        let times = |operation: &Operation| (operation.call_ns, operation.return_ns);
-        if !operations.is_sorted_by_key(times) {
-            operations.sort_by_cached_key(times);
-        }
+        clients::sort(&mut operations, &schema);
         let clients = Clients::assign(&mut operations, &decoder.clients.forms, &schema);
         let mut moments = moments(&operations);
         if let Err(distant) = order::sort(&mut moments)
@@ -123,6 +122,7 @@ impl Table {
             )),
             processes: clients.processes,
             clients: decoder.clients.forms,
+            instants: clients.instants,
             omitted: rows.omitted(),
             warnings: warnings.into_iter().flatten().collect(),
         })
@@ -172,6 +172,10 @@ impl Lines for Table {
 
     fn follow_times(&self) -> bool {
         true
+    }
+
+    fn instants(&self) -> Instants {
+        self.instants
     }
 
     fn clients(&self) -> Option<&[Form]> {
