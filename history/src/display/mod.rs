@@ -8,6 +8,7 @@ pub mod txn;
 
 pub use access::{Access, AccessKind};
 pub use excerpts::Excerpts;
+pub(crate) use notation::Replacements;
 pub use notation::{ClientName, Notation};
 pub use timeline::{Row, Status, Timeline};
 

@@ -25,10 +25,25 @@ pub struct ClientName {
     pub(crate) file: Option<Arc<str>>,
 }
 
+/// The times and the clients that a trial of one order of equal times has replaced. Trials are many and sentences few, so
+/// these are plain lists.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Replacements {
+    times_ns: Vec<Replacement<u64>>,
+    clients: Vec<Replacement<ClientId>>,
+}
+
+#[derive(Debug, Clone)]
+struct Replacement<T> {
+    original: T,
+    in_trial: T,
+}
+
 #[derive(Debug, Clone)]
 struct FileNotation {
-    times: WrittenTimes,
-    clients: FxHashMap<ClientId, Arc<ClientName>>,
+    times: Arc<WrittenTimes>,
+    clients: Arc<FxHashMap<ClientId, Arc<ClientName>>>,
+    replacements: Replacements,
     /// How much later the times of the history are than those of the file.
     shift_ns: u64,
 }
@@ -73,7 +88,8 @@ impl Notation {
     /// Returns the time that the file has for a time of the history.
     #[must_use]
     pub fn written_ns(&self, time_ns: u64) -> u64 {
-        self.0.as_ref().map_or(time_ns, |file| time_ns.saturating_sub(file.shift_ns))
+        let Some(file) = &self.0 else { return time_ns };
+        original(&file.replacements.times_ns, time_ns).saturating_sub(file.shift_ns)
     }
 
     /// Parses a time that is written like those of the file, into the result of [`Notation::written_ns`].
@@ -109,11 +125,22 @@ impl Notation {
     /// Returns the name that the file has for a client.
     #[must_use]
     pub fn client_name(&self, client: ClientId) -> Option<&ClientName> {
-        self.0.as_ref()?.clients.get(&client).map(Arc::as_ref)
+        let file = self.0.as_ref()?;
+        file.clients.get(&original(&file.replacements.clients, client)).map(Arc::as_ref)
     }
 
     pub(crate) fn of_file(times: WrittenTimes, clients: FxHashMap<ClientId, Arc<ClientName>>) -> Notation {
-        Notation(Some(Arc::new(FileNotation { times, clients, shift_ns: 0 })))
+        Notation(Some(Arc::new(FileNotation {
+            times: Arc::new(times),
+            clients: Arc::new(clients),
+            replacements: Replacements::default(),
+            shift_ns: 0,
+        })))
+    }
+
+    /// Returns the notation of a copy of the history in which a trial has made these replacements.
+    pub(crate) fn of_trial(&self, replacements: Replacements) -> Notation {
+        Notation(self.0.as_deref().map(|file| Arc::new(FileNotation { replacements, ..file.clone() })))
     }
 
     /// Records that all times of the history were moved forward.
@@ -121,6 +148,20 @@ impl Notation {
         if let Some(file) = &mut self.0 {
             Arc::make_mut(file).shift_ns += by_ns;
         }
+    }
+}
+
+impl Replacements {
+    /// Notes a time of the trial. Different times of the history must have different ones there.
+    pub(crate) fn note_time(&mut self, original: u64, in_trial: u64) {
+        if original != in_trial {
+            self.times_ns.push(Replacement { original, in_trial });
+        }
+    }
+
+    /// Notes a client that only the trial has.
+    pub(crate) fn note_client(&mut self, original: ClientId, in_trial: ClientId) {
+        self.clients.push(Replacement { original, in_trial });
     }
 }
 
@@ -149,6 +190,11 @@ impl ClientName {
             (None, None) => "an unnamed client".to_owned(),
         }
     }
+}
+
+fn original<T: Copy + Eq>(replacements: &[Replacement<T>], in_trial: T) -> T {
+    let found = replacements.iter().find(|replacement| replacement.in_trial == in_trial);
+    found.map_or(in_trial, |replacement| replacement.original)
 }
 
 /// Quotes a name that could be taken for a part of the sentence, or for the writer of initial values.

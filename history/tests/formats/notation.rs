@@ -165,3 +165,15 @@ fn rows_that_share_a_line_have_their_columns() {
     assert_eq!(origins.describe(1), Some(format!("line 1 at column {column}")));
     assert_eq!(Origins::noted(&pipeline.load().unwrap().1, &[1]), None, "loading notes no columns");
 }
+
+/// Only the order of the client shows these violations, so the checkers find them on finer times than the file's.
+#[test]
+fn a_violation_at_equal_times_quotes_the_times_of_the_file() {
+    let files = file(&format!("{HEADER}bob,add,1,,1,2,ok\nbob,add,2,,2,3,ok\nbob,read,,1,3,4,ok\n"));
+    assert_quotes(&pipeline(&files, "counter-bounds"), "#2 (bob at 3)");
+
+    let files = file(&format!("{HEADER}bob,put,a,,1,2,ok\nbob,put,b,,2,3,ok\nbob,get,,a,3,4,ok\n"));
+    let mut pipeline = pipeline(&files, "key-value");
+    pipeline.consistency_models.push("regular".parse().unwrap());
+    assert_quotes(&pipeline, r#"the write of "b" by bob was acknowledged at 3, but the final read at 3"#);
+}

@@ -9,6 +9,7 @@ use super::{FinalReads, describe_valid};
 use crate::check::report::Verdict;
 use crate::check::ties::{Span, Ties, Timing};
 use crate::check::{Analysis, Budget, Consistency, verdict_with};
+use crate::display::Replacements;
 use crate::history::{History, Instants};
 use crate::operation::{ClientId, Operation};
 
@@ -89,6 +90,7 @@ impl Trials<'_> {
         let mut fresh =
             clients.filter(|&client| client != ClientId::INITIAL).max().map_or(0, |client| client.0);
         let mut final_times = Vec::new();
+        let mut replacements = Replacements::default();
         for (operation, timing) in operations.iter_mut().zip(timings) {
             if self.is_final(operation) {
                 final_times.push(timing.called_ns);
@@ -97,7 +99,12 @@ impl Trials<'_> {
             let names_replica = matches!(self.final_reads, FinalReads::Marked(_)) && self.is_final(operation);
             if timing.is_unordered && !names_replica {
                 fresh = fresh.wrapping_add(1);
+                replacements.note_client(operation.client, ClientId(fresh));
                 operation.client = ClientId(fresh);
+            }
+            replacements.note_time(operation.invoked_ns, timing.called_ns);
+            if let Some((returned_ns, _)) = operation.returned {
+                replacements.note_time(returned_ns, timing.ended_ns);
             }
             timing.apply(operation);
         }
@@ -108,7 +115,8 @@ impl Trials<'_> {
             FinalReads::Marked(_) => FinalReads::Marked(&final_times),
             FinalReads::Last => FinalReads::Last,
         };
-        super::check(&History::new(operations), self.promise, final_reads, Some(budget))
+        let history = History { operations, notation: self.history.notation.of_trial(replacements) };
+        super::check(&history, self.promise, final_reads, Some(budget))
     }
 
     fn is_final(&self, operation: &Operation) -> bool {

@@ -8,12 +8,14 @@ use super::{Application, function};
 use crate::check::report::Verdict;
 use crate::check::ties::{Span, Ties, Timing};
 use crate::check::{Analysis, Consistency, Interim, Pipeline};
+use crate::display::{Notation, Replacements};
 use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::{Form, FormatError};
 use crate::history::Instants;
 use crate::linear::Limits;
 use crate::models::ModelKind;
+use crate::operation::ClientId;
 
 /// Notices whether any client invokes an operation at the time at which its last one ended.
 #[derive(Default)]
@@ -70,8 +72,9 @@ pub(super) fn check(
     pipeline.interim.set(None);
     let only_views = !(has_sessions && has_unordered) || promise == Some(Consistency::Linearizable);
     let ids = Vec::from_iter(entries.iter().map(|entry| entry.op.id));
+    let notation = entries.first().map(|entry| entry.op.notation.clone()).unwrap_or_default();
     let mut trials =
-        Trials { pipeline, originals: Vec::from_iter(entries.iter().map(Original::of)), entries };
+        Trials { pipeline, notation, originals: Vec::from_iter(entries.iter().map(Original::of)), entries };
     ties.settle_analysis(plain, ids.into_iter(), only_views, limits, |timings| {
         Timing::check_sessions(timings, has_sessions, |timings| trials.check(timings))
     })
@@ -109,6 +112,8 @@ fn read(pipeline: &Pipeline) -> Result<Vec<Entry>, FormatError> {
 
 struct Trials<'a> {
     pipeline: &'a Pipeline,
+    /// That of the history.
+    notation: Notation,
     entries: Vec<Entry>,
     originals: Vec<Original>,
 }
@@ -117,6 +122,7 @@ impl Trials<'_> {
     fn check(&mut self, timings: &[Timing]) -> Result<Analysis, FormatError> {
         let mut fresh = self.originals.iter().map(|original| original.client).max().unwrap_or(0);
         let mut final_from_ns = self.pipeline.final_from_ns.map(|_| u64::MAX);
+        let mut replacements = Replacements::default();
         for ((Entry { op, .. }, original), timing) in
             self.entries.iter_mut().zip(&self.originals).zip(timings)
         {
@@ -125,6 +131,10 @@ impl Trials<'_> {
             if is_late {
                 final_from_ns = final_from_ns.min(Some(timing.called_ns));
             }
+            // The rules cite an operation by the time of its invocation.
+            if let Some(invoked_ns) = original.invoked_ns {
+                replacements.note_time(invoked_ns, timing.called_ns);
+            }
             op.invoked_ns = op.invoked_ns.and(Some(timing.called_ns));
             op.returned_ns = op.returned_ns.and(Some(timing.ended_ns));
             op.client = original.client;
@@ -132,7 +142,12 @@ impl Trials<'_> {
             if timing.is_unordered && !op.final_mark.unwrap_or(is_late) {
                 fresh = fresh.wrapping_add(1);
                 op.client = fresh;
+                replacements.note_client(ClientId(original.client), ClientId(fresh));
             }
+        }
+        let notation = self.notation.of_trial(replacements);
+        for entry in &mut self.entries {
+            entry.op.notation = notation.clone();
         }
 
         let mut by_completion = Vec::from_iter(&self.entries);
