@@ -22,12 +22,12 @@ pub mod online;
 mod parts;
 mod pipeline;
 mod problem;
-mod program_order;
 mod promises;
 pub mod report;
 mod rules;
 mod search;
 pub mod spill;
+pub mod ties;
 mod transactions;
 mod verify;
 mod versions;
@@ -58,7 +58,8 @@ use crate::check::report::{Anomaly, Counts, KeyReport, Report, Verdict};
 use crate::check::verify::confirm;
 use crate::check::witness::{Certificate, core_of};
 use crate::cold_sort::ColdSort;
-use crate::history::History;
+use crate::display::Notation;
+use crate::history::{History, Instants};
 use crate::linear::{Limit, Limits};
 use crate::operation::{Call, Claim, OpId, Operation};
 
@@ -101,12 +102,13 @@ pub fn check_until(
     progress: &(dyn Fn(Progress) + Sync),
     stop: &AtomicBool,
 ) -> Report {
-    check_noting(history, budget, progress, stop, &Interim::default())
+    check_noting(history, Instants::Ordered, budget, progress, stop, &Interim::default())
 }
 
 /// Like [`check_until`], and notes a violation before it is explained.
 fn check_noting(
     history: &History,
+    instants: Instants,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
     stop: &AtomicBool,
@@ -114,10 +116,11 @@ fn check_noting(
 ) -> Report {
     let (keys, (counts, has_txns)) = rayon::join(|| history.by_key(), || survey(history));
     let mut keys: Vec<Key<'_>> =
-        keys.into_iter().map(|(name, operations)| Key::new(name, operations)).collect();
+        keys.into_iter().map(|(name, operations)| Key::new(name, operations, &history.notation)).collect();
     let mut checker = Checker::new(budget, progress, stop, keys.len());
     (checker.has_claims, checker.interim) = (counts.claims > 0, interim.clone());
     checker.has_txns = has_txns;
+    checker.instants = instants;
     checker.search(&mut keys);
     checker.limit_explanations(&keys);
     let checked: Vec<(KeyReport, Vec<Anomaly>)> =
@@ -133,10 +136,15 @@ fn check_noting(
 /// Returns only the verdict. For an invalid history this is much faster than [`check`], which also explains
 /// it.
 pub fn verdict(history: &History, budget: &Budget) -> Verdict {
+    verdict_with(history, Instants::Ordered, budget)
+}
+
+fn verdict_with(history: &History, instants: Instants, budget: &Budget) -> Verdict {
     let keys = history.by_key().into_iter();
-    let mut keys: Vec<Key<'_>> = keys.map(|(name, operations)| Key::new(name, operations)).collect();
+    let mut keys: Vec<Key<'_>> =
+        keys.map(|(name, operations)| Key::new(name, operations, &history.notation)).collect();
     let stop = AtomicBool::new(false);
-    let checker = Checker::new(budget, &|_| {}, &stop, keys.len());
+    let checker = Checker { instants, ..Checker::new(budget, &|_| {}, &stop, keys.len()) };
     checker.search(&mut keys);
     if keys.iter().any(|key| key.found.is_violation()) {
         return Verdict::Invalid;
@@ -169,6 +177,7 @@ fn survey(history: &History) -> (Counts, bool) {
 struct Key<'a> {
     name: Arc<str>,
     operations: Vec<&'a Operation>,
+    notation: &'a Notation,
     found: Found,
     steps: u64,
 }
@@ -193,8 +202,8 @@ impl Found {
 }
 
 impl<'a> Key<'a> {
-    fn new(name: Arc<str>, operations: Vec<&'a Operation>) -> Self {
-        Key { name, operations, found: Found::Nothing, steps: 0 }
+    fn new(name: Arc<str>, operations: Vec<&'a Operation>, notation: &'a Notation) -> Self {
+        Key { name, operations, notation, found: Found::Nothing, steps: 0 }
     }
 }
 
@@ -232,6 +241,7 @@ struct Checker<'a> {
     has_claims: bool,
     /// Whether any key may have transactions.
     has_txns: bool,
+    instants: Instants,
     interim: Interim,
 }
 
@@ -258,6 +268,7 @@ impl<'a> Checker<'a> {
             keys_done: AtomicUsize::new(0),
             has_claims: true,
             has_txns: true,
+            instants: Instants::Ordered,
             interim: Interim::default(),
         }
     }
@@ -302,17 +313,17 @@ impl<'a> Checker<'a> {
         let deadline = cutoff.map_or(self.deadline, |&at| self.deadline.min(at + AFTER_VIOLATION));
         let limits = self.limits(steps, deadline);
         let views = at_the_end(&key.operations);
-        let (decision, steps) = by_time(&views, &limits);
+        let (decision, mut steps) = by_time(&views, &limits);
         // The replay also checks each client's order, so an order that passes needs no separate pass for that.
         if let Decision::Order(order) = &decision
-            && let Ok(order) = key.confirmed(order)
+            && let Ok(order) = key.confirmed(order, self.instants)
         {
             self.note_key_done();
             return (Found::Order(order), steps);
         }
-        let (decision, steps) = in_program_order(&views, decision, steps, &limits);
+        let decision = in_program_order(&views, self.instants, decision, &limits, &mut steps);
         let found = match decision {
-            Decision::Order(order) => match key.confirmed(&order) {
+            Decision::Order(order) => match key.confirmed(&order, self.instants) {
                 Ok(order) => Found::Order(order),
                 Err(detail) => {
                     Found::GaveUp(format!("the order that was found cannot be replayed: {detail}"))
@@ -346,7 +357,12 @@ impl<'a> Checker<'a> {
     /// Looks for a violation that needs no search, for about as long as the last round took.
     fn check_without_search(&self, key: &Key<'_>, limits: &Limits<'_>) -> Found {
         let results = limits.steps.saturating_mul(VISITS_PER_STEP) / key.operations.len().max(1) as u64;
-        match explain::scan(&key.operations, usize::try_from(results).unwrap_or(usize::MAX), limits) {
+        match explain::scan(
+            &key.operations,
+            usize::try_from(results).unwrap_or(usize::MAX),
+            limits,
+            key.notation,
+        ) {
             None if self.broken_claims(key).is_empty() => Found::Nothing,
             anomaly => Found::Anomalous(anomaly),
         }
@@ -355,9 +371,9 @@ impl<'a> Checker<'a> {
     /// Returns the anomalies that do not depend on an order of the values.
     fn broken_claims(&self, key: &Key<'_>) -> Vec<Anomaly> {
         if self.has_txns && has_txns(&key.operations) {
-            explain::broken_txns(&key.operations)
+            explain::broken_txns(&key.operations, key.notation)
         } else if self.has_claims {
-            versions::broken(&key.operations)
+            versions::broken(&key.operations, key.notation)
         } else {
             Vec::new()
         }
@@ -391,14 +407,16 @@ impl<'a> Checker<'a> {
         let mut anomalies: Vec<Anomaly> = match &key.found {
             Found::Order(_) => Vec::new(),
             Found::Anomalous(anomaly) => anomaly.iter().cloned().collect(),
-            Found::NoOrder(evidence) => vec![explain::explain(&key.operations, evidence, &limits)],
+            Found::NoOrder(evidence) => {
+                vec![explain::explain(&key.operations, self.instants, evidence, &limits, key.notation)]
+            }
             Found::GaveUp(_) | Found::Nothing => {
                 // Unless another key is invalid, the scan can change the verdict and may use the whole budget.
                 let limits = match self.violated_at.get() {
                     Some(_) => limits,
                     None => self.limits(u64::MAX, self.explain_deadline),
                 };
-                explain::scan(&key.operations, usize::MAX, &limits).into_iter().collect()
+                explain::scan(&key.operations, usize::MAX, &limits, key.notation).into_iter().collect()
             }
         };
         let named = anomalies.first().map(|anomaly| anomaly.operations[0]);
@@ -422,7 +440,7 @@ impl Key<'_> {
     }
 
     /// Replays an order and returns its ids. A valid verdict never relies on the search alone.
-    fn confirmed(&self, order: &[usize]) -> Result<Vec<OpId>, String> {
+    fn confirmed(&self, order: &[usize], instants: Instants) -> Result<Vec<OpId>, String> {
         let ids: Vec<OpId> = self.operations.iter().map(|operation| operation.id).collect();
         let mut ascending = Cow::Borrowed(&ids);
         if !ids.is_sorted() {
@@ -431,7 +449,7 @@ impl Key<'_> {
         if !ascending.is_sorted_by(|one, other| one < other) {
             return Err("two operations have the same id".to_owned());
         }
-        confirm(&self.operations, order)?;
+        confirm(&self.operations, order, instants)?;
         Ok(order.iter().map(|&at| ids[at]).collect())
     }
 }

@@ -14,8 +14,10 @@ use super::etcd::watches::Received;
 use super::observed::{self, NOTHING_OBSERVED};
 use super::report::{Counts, Verdict};
 use super::search::{Found, search};
+use super::ties::Ties;
+use super::ties::objects::{Outcome, TiedTrace};
 use super::{Analysis, Budget, CheckError, Pipeline, Violation, etcd, fast};
-use crate::display::{counted, is_or_are, moment, printable};
+use crate::display::{counted, is_or_are, printable};
 use crate::formats::etcd::watch::{Delivery, is_delivery};
 use crate::formats::jepsen::keyless::Keyless;
 use crate::formats::jepsen::line::Function;
@@ -23,7 +25,7 @@ use crate::formats::jepsen::objects as decode;
 use crate::formats::jepsen::operations::Op;
 use crate::formats::jepsen::txn::{self, TxnDecoder};
 use crate::formats::{self, Caveats, Form, Format, FormatError, Input, Place};
-use crate::linear::{Entry, Limits, Model};
+use crate::linear::{Entry, Limits, Model, Trace};
 use crate::models::draining::Draining;
 use crate::models::versioned::Versioned;
 use crate::models::{Bank, Counter, Lock, ModelKind, Set, Store, Txn, TxnOp, independent_groups};
@@ -136,6 +138,8 @@ pub fn check_object(
 pub(super) struct Objects<'a> {
     pub(super) pipeline: &'a Pipeline,
     pub(super) ops: &'a [Op],
+    /// The key of each operation that failed.
+    pub(super) failed: &'a [Option<Form>],
     pub(super) caveats: &'a Caveats,
     pub(super) limits: Limits<'a>,
 }
@@ -153,11 +157,18 @@ impl<'a> Objects<'a> {
         for op in self.ops {
             objects.entry(op.key.as_ref().map(Form::to_value)).or_default().push(op);
         }
+        let mut failed = self.failed.len();
         if !self.pipeline.keys.is_empty()
             && !matches!(model, ModelKind::Txn | ModelKind::Etcd | ModelKind::Watch)
         {
             self.pipeline.require_keys(objects.keys().flatten().cloned())?;
             objects.retain(|key, _| key.as_ref().is_some_and(|key| self.pipeline.selects(key)));
+            failed =
+                self.failed.iter().flatten().filter(|key| self.pipeline.selects(&key.to_value())).count();
+        }
+        // A run counts its failed operations in its summary.
+        if self.pipeline.final_from_ns.is_some() {
+            failed = 0;
         }
         let mut shared = *self;
         shared.limits.memory_bytes /= rayon::current_num_threads().min(objects.len()).max(1);
@@ -171,13 +182,14 @@ impl<'a> Objects<'a> {
             }
             _ => objects.par_iter().map(|(_, ops)| shared.object(ops)).inspect(note).collect(),
         };
-        let operations = objects.values().map(Vec::len).sum();
+        let operations = failed + objects.values().map(Vec::len).sum::<usize>();
         let ok = objects.values().flatten().filter(|op| op.ok().is_some()).count();
         let valid = || {
             let (subject, verb) = (counted(operations, "operation"), is_or_are(operations));
             Analysis::new(Verdict::Valid, &format!("{subject} {verb} linearizable under the {model} model"))
         };
-        let counts = Counts { operations, ok, unknown: operations - ok, ..Counts::default() };
+        let counts =
+            Counts { operations, ok, failed, unknown: operations - ok - failed, ..Counts::default() };
         let mut analysis = worst(problems)?.unwrap_or_else(valid);
         if !objects.values().flatten().any(|op| observed::by_op(op, model)) {
             analysis.mark_unknown(NOTHING_OBSERVED);
@@ -266,7 +278,7 @@ impl<'a> Objects<'a> {
                 match self.impossible_balances(ops, bank.0.len()) {
                     None => {
                         let (trace, ops) = self.trace(ops, |op| Ok([decode::bank(op, bank.0.len())?]))?;
-                        Ok(fast::bank::check(&bank, &trace, &self.limits).problem(&ops, self.caveats))
+                        Ok(self.decide(&bank, trace, &ops, fast::bank::check))
                     }
                     analysis => Ok(analysis),
                 }
@@ -292,9 +304,8 @@ impl<'a> Objects<'a> {
         let reads = ops.iter().filter(|op| op.function == Function::Read);
         let mut defects = reads.filter_map(|op| Some((op, decode::validate_balances(op.ok()?, accounts)?)));
         let (op, (kind, defect)) = defects.next()?;
-        let time = moment(self.caveats.written_ns(op.invoked_ns.unwrap_or_default()));
-        let sentence =
-            printable(&format!("the read #{} (c{} at {time}) returned {defect}", op.id, op.client));
+        let read = op.cite(self.caveats.written_ns(op.invoked_ns.unwrap_or_default()));
+        let sentence = printable(&format!("the read {read} returned {defect}"));
         let described = format!("{kind}: {sentence}");
         let count = 1 + defects.filter(|(_, (other, _))| *other == kind).count();
         Some(Analysis {
@@ -312,7 +323,7 @@ impl<'a> Objects<'a> {
         decode: impl Fn(&Op) -> Result<decode::Typed<M>, String>,
     ) -> Problem {
         let (trace, ops) = self.trace(ops, |op| Ok([decode(op)?]))?;
-        Ok(search(initial, &trace, &self.limits, true).problem(&ops, self.caveats))
+        Ok(self.decide(initial, trace, &ops, search))
     }
 
     fn queue(&self, initial: Vec<crate::Value>, ops: &[&'a Op]) -> Problem {
@@ -328,7 +339,7 @@ impl<'a> Objects<'a> {
         let first = open_drains.min_by_key(|op| op.invoked_ns).map(|op| op.id);
         let (trace, ops) =
             self.trace(ops, |op| decode::queue(op, if Some(op.id) == first { unaccounted } else { 0 }))?;
-        Ok(fast::queue::check(&Draining::new(initial), &trace, &self.limits).problem(&ops, self.caveats))
+        Ok(self.decide(&Draining::new(initial), trace, &ops, fast::queue::check))
     }
 
     /// Checks the requests and then the watches of an etcd report. The model `watch` checks only the watches.
@@ -396,8 +407,30 @@ impl<'a> Objects<'a> {
                 .unwrap_or_default();
             // Minimizing forgets replies, and a version means nothing without the reply that returned it.
             let may_minimize = trace.iter().all(|entry| entry.op.versions().next().is_none());
-            Ok(search(&store, &trace, &self.limits, may_minimize).problem(&ops, self.caveats))
+            Ok(self.decide(&store, trace, &ops, |store, trace, limits, is_wanted| {
+                search(store, trace, limits, is_wanted && may_minimize)
+            }))
         }))
+    }
+
+    /// Decides a trace with `check`, which knows only its times.
+    fn decide<M: Model>(
+        &self,
+        initial: &M,
+        trace: Vec<Entry<M::Op, M::Ret>>,
+        ops: &[&'a Op],
+        check: impl Fn(&M, &Trace<M>, &Limits<'_>, bool) -> Found,
+    ) -> Option<Analysis> {
+        let tied = TiedTrace::<M>::new(trace, ops, self.caveats.instants);
+        let Outcome { found, is_one_case } =
+            tied.decide(initial, &self.limits, |trace, limits, may_minimize| {
+                check(initial, trace, limits, may_minimize)
+            });
+        let mut analysis = found.problem(ops, self.caveats)?;
+        if is_one_case {
+            analysis.explanation.push(Ties::ONE_CASE.to_owned());
+        }
+        Some(analysis)
     }
 
     fn trace<O, R, Steps: IntoIterator<Item = (O, Option<R>)>>(

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::report::{Report, Verdict};
 use super::spill::Parts;
-use super::{Budget, CheckError, Observations, Pipeline, Progress, Strictness};
+use super::{Budget, CheckError, Interim, Observations, Pipeline, Progress, Strictness};
 use crate::history::History;
 
 /// A part may take half of the memory. The search gets the other half.
@@ -72,13 +72,22 @@ impl Pipeline {
         let mut observations = Observations::default();
         // Checks one of the `left` remaining parts, in its share of the time that all parts have since `started`.
         let mut check_part = |part: usize, left: usize| -> Result<CheckedPart<T>, CheckError> {
-            let history = parts.load(part)?;
+            let mut history = parts.load(part)?;
+            history.notation = parts.caveats.notation.clone();
             observations.add(&history);
             let time = self.budget.time.saturating_sub(started.elapsed());
             let share = u32::try_from(left).map_or(time, |left| time / left);
             let budget = Budget { time: share, memory_bytes: self.part_bytes() };
             let of_part = |within| progress(PartProgress { part, parts: count, progress: within });
-            let mut report = super::check(&history, &budget, &of_part);
+            let interim = Interim::default();
+            let mut report = super::check_noting(
+                &history,
+                parts.caveats.instants,
+                &budget,
+                &of_part,
+                interim.stop_flag(),
+                &interim,
+            );
             parts.caveats.apply(&history, &mut report);
             self.interim.note(report.verdict, || report.reason());
             let undecided_keys = report.keys.iter().filter(|key| key.verdict == Verdict::Unknown).count();

@@ -7,12 +7,27 @@ use std::sync::Arc;
 
 use super::detect::{Detected, SAMPLE_BYTES};
 use super::error::{FormatError, ParseError, Place};
+use super::jepsen::line::Line;
 use super::jepsen::{self, Lines, export};
+use super::legend::Legend;
 use super::order::merge::Merge;
 use super::order::survey::{Watched, survey};
 use super::table::{self, Audience, Reading, Schema, Table};
 use super::time::Unit;
 use super::{Format, Input, Order, Reader, Record, etcd, read_ahead};
+
+/// The lines of a history in one of Ordeal's formats, where only the times order the events of different clients.
+struct Exported(std::vec::IntoIter<Line>);
+
+impl Lines for Exported {
+    fn read(&mut self, line: &mut Line) -> Result<bool, ParseError> {
+        self.0.read(line)
+    }
+
+    fn follow_times(&self) -> bool {
+        true
+    }
+}
 
 impl Input {
     /// Returns the lines of all files. `detected` is the result of [`Input::open`].
@@ -68,7 +83,7 @@ impl Input {
 
     fn exported(&self, records: Vec<Record>) -> Result<Box<dyn Lines>, FormatError> {
         let lines = export::lines_of(records).map_err(|detail| self.invalid(Place::START, detail))?;
-        Ok(Box::new(lines.into_iter()))
+        Ok(Box::new(Exported(lines.into_iter())))
     }
 
     /// Reads a file that has a line for each invocation and each completion.
@@ -120,15 +135,21 @@ impl Input {
         let mut tables = self.tables(&parts, schemas, unit)?;
         let mut merge = Merge::default();
         for (at, part) in parts.iter().enumerate() {
+            let mut time_style = None;
             let mut lines: Box<dyn Lines> = match tables.remove(&at) {
                 Some(table) => Box::new(table),
                 None => {
                     let mut detected = part.open()?;
                     *detected.implied_unit() = unit;
+                    time_style = detected.dialect.time_style();
                     part.lines(detected)?
                 }
             };
             merge.add(&mut *lines, Some(at + 1)).map_err(|error| part.in_file(error))?;
+            merge.describe_file(
+                &part.path,
+                &lines.take_legend().unwrap_or_else(|| Legend::of_events(time_style)),
+            );
         }
         Ok(Box::new(merge.finish().map_err(|error| self.in_file(error))?))
     }
@@ -161,6 +182,7 @@ impl Input {
 
     fn table_file<'a>(&self, path: &'a Path, stream: Box<dyn Read>, mut schema: Schema) -> table::File<'a> {
         schema.needs_client_order = self.needs_client_order;
+        schema.has_ordered_rows = self.order == Some(Order::Lines);
         schema.initial = self.initial.as_ref().map(|_| self.initial_form());
         table::File { path, stream, schema }
     }

@@ -18,6 +18,7 @@ mod input;
 pub(crate) mod jepsen;
 mod json_value;
 pub mod jsonl;
+mod legend;
 mod lines;
 mod order;
 mod origins;
@@ -27,6 +28,7 @@ mod record;
 mod source;
 mod table;
 mod time;
+mod time_style;
 mod untyped;
 mod write;
 
@@ -51,6 +53,8 @@ pub use origins::{Origin, Origins};
 pub use reader::{Imported, Reader, collect, load};
 pub use record::{FaultNote, Record};
 pub use source::Caveats;
+pub use time_style::TimeStyle;
+pub(crate) use time_style::WrittenTimes;
 pub use untyped::{UntypedHistory, UntypedOperation};
 pub use write::Writer;
 

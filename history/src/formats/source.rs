@@ -4,7 +4,8 @@ use super::error::{ParseError, Place};
 use super::jsonl::Header;
 use super::origins::EntryNumbers;
 use super::record::{FaultNote, Record};
-use crate::history::{HistoryBuilder, HistoryError};
+use crate::display::Notation;
+use crate::history::{HistoryBuilder, HistoryError, Instants};
 
 /// The reason why a file could not be loaded into a history.
 pub(crate) enum Halt {
@@ -68,7 +69,7 @@ impl Record {
 }
 
 /// The ways in which a history in memory differs from its file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct Caveats {
     /// Parts of the file that were left out although they could change the verdict.
     pub(crate) omitted: Vec<String>,
@@ -80,8 +81,12 @@ pub struct Caveats {
     pub(crate) has_initial_writes: bool,
     /// The invocation times of the operations that the file marks as final, in ascending order.
     pub(crate) final_times: Vec<u64>,
+    /// Whether the ids give the order of a client's operations that have identical times.
+    pub(crate) instants: Instants,
     /// Where the file has each operation, which the history does not say.
     pub(crate) entry_numbers: Box<EntryNumbers>,
+    /// How the file writes its times and its clients.
+    pub(crate) notation: Notation,
 }
 
 impl Caveats {

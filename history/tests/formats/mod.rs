@@ -8,6 +8,7 @@ mod doubts;
 mod drawn_tables;
 mod files;
 mod mutations;
+mod notation;
 mod orders;
 mod recorded;
 mod round_trips;

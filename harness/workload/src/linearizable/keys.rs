@@ -190,6 +190,7 @@ impl<M: Model> Model for KeyStates<M> {
 mod tests {
     use std::sync::atomic::AtomicBool;
 
+    use ordeal_history::display::Notation;
     use ordeal_history::formats::JsonValue;
     use ordeal_history::linear::all_orders;
     use ordeal_history::{Budget, Verdict};
@@ -269,11 +270,13 @@ mod tests {
             error: String::new(),
             invoked_ns,
             returned_ns: Some(invoked_ns + rng.random_range(0..6)),
+            instants: ordeal_history::Instants::Ordered,
             written_invoked_ns: None,
             written_returned_ns: None,
             fields: Vec::new(),
             node: None,
             is_final: false,
+            notation: Notation::default(),
         }
     }
 

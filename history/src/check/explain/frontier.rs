@@ -11,8 +11,9 @@ use serde::Serialize;
 use crate::check::explain::first_unexplained;
 use crate::check::witness::{Certificate, KeyEntry};
 use crate::cold_sort::ColdSort;
-use crate::display::{self, Excerpts, SHOWN_CHARS_MAX, moment};
+use crate::display::{self, Excerpts, Notation, SHOWN_CHARS_MAX};
 use crate::history::History;
+use crate::history::Instants;
 use crate::linear::{Entry, Limits, Model, ObservedStates};
 use crate::models::key::KeyModel;
 use crate::models::tagged::{Seen, TxnModel, before};
@@ -91,8 +92,8 @@ fn of_core(
     let (ids, trace): (Vec<OpId>, Vec<KeyEntry>) = core.into_iter().unzip();
     let operations: Vec<&Operation> = ids.iter().map(|&id| history.operation(id)).collect::<Option<_>>()?;
     match trace.iter().any(|entry| matches!(entry.op, Call::Txn(_))) {
-        true => longest::<TxnModel>(&operations, &trace, words, culprit),
-        false => longest::<KeyModel>(&operations, &trace, words, culprit),
+        true => longest::<TxnModel>(&operations, &trace, words, culprit, &history.notation),
+        false => longest::<KeyModel>(&operations, &trace, words, culprit, &history.notation),
     }
 }
 
@@ -102,6 +103,7 @@ fn longest<M: Explain>(
     trace: &[KeyEntry],
     words: &[Value],
     culprit: Option<usize>,
+    notation: &Notation,
 ) -> Option<Frontier> {
     let sights = M::sights(trace);
     let mut search =
@@ -125,7 +127,7 @@ fn longest<M: Explain>(
     let terms = Terms { words, has_duplicates, excerpts: Excerpts::new(values, "", SHOWN_CHARS_MAX) };
     let why = |at: usize| match (earliest_predecessor(trace, &remaining, at), &trace[at].returned) {
         (Some((ns, earlier)), _) => {
-            format!("began after {} completed at {}", operations[earlier].id, moment(ns))
+            format!("began after {} completed at {}", operations[earlier].id, notation.moment(ns))
         }
         (None, Some((_, answer))) => state.contradiction(operations[at], &trace[at].op, answer, &terms),
         (None, None) => "may or may not take effect here; neither leads to a valid order".to_owned(),
@@ -280,7 +282,9 @@ impl Explain for TxnModel {
 
 /// Returns the number of completions before the first that cannot be linearized, and that operation.
 pub(super) fn prefix(operations: &[&Operation], guess: Option<usize>) -> Option<(usize, OpId)> {
-    let culprit = first_unexplained(operations, guess, &limits(&AtomicBool::new(false)))?;
+    // A history does not say whether its instants are ordered. The lenient reading cannot blame too early.
+    let culprit =
+        first_unexplained(operations, Instants::Unordered, guess, &limits(&AtomicBool::new(false)))?;
     let reached = (culprit.answered_ns()?, culprit.id);
     let before =
         operations.iter().filter(|other| other.answered_ns().is_some_and(|ns| (ns, other.id) < reached));

@@ -8,6 +8,8 @@ use std::ops::Range;
 use rustc_hash::FxHashMap;
 
 use crate::check::report::Counts;
+use crate::display::ClientName;
+use crate::history::Instants;
 
 /// An interned key, value or process name. Valid only for the [`Transactions`] that returned it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -77,6 +79,10 @@ pub struct Transactions {
     pub(super) initial: Option<Atom>,
     /// The committed transactions that are final reads, each with the node that answered it.
     pub(super) final_reads: FxHashMap<Node, Option<Atom>>,
+    /// The names under which reports show processes, where they differ from their atoms. `None` shows no process.
+    pub(super) process_names: FxHashMap<Atom, Option<String>>,
+    /// Whether transactions of one process with identical times were added in the order in which it ran them.
+    pub(crate) instants: Instants,
     key_ids: FxHashMap<Atom, u32>,
     names: Vec<Box<str>>,
     atoms: HashMap<Box<str>, Atom>,
@@ -110,6 +116,12 @@ impl Transactions {
     /// Sets the value that every register holds at first. The default is nil.
     pub fn set_initial(&mut self, value: Atom) {
         self.initial = Some(value);
+    }
+
+    /// Makes reports show a process as the client that it stands for.
+    pub(crate) fn name_process(&mut self, process: Atom, client: &ClientName) {
+        let is_named = client.name.is_some() || client.file.is_some();
+        self.process_names.entry(process).or_insert_with(|| is_named.then(|| client.label()));
     }
 
     /// Starts a transaction. Adding a read or a write before the first one panics.
@@ -173,6 +185,24 @@ impl Transactions {
 
     pub(super) fn header(&self, txn: Node) -> &Header {
         &self.headers[txn as usize]
+    }
+
+    /// Whether two committed transactions of one process may have run in either order.
+    pub(super) fn are_unordered(&self, one: Node, other: Node) -> bool {
+        let time = self.header(one).completed;
+        let is_instant = |header: &Header| header.invoked == Some(time) && header.completed == time;
+        self.instants == Instants::Unordered && is_instant(self.header(one)) && is_instant(self.header(other))
+    }
+
+    /// Whether one transaction committed before another began, by their times or else by the order of their process.
+    pub(super) fn precedes(&self, one: Node, other: Node) -> bool {
+        let first = self.header(one);
+        let second = self.header(other);
+        let is_own = first.process.is_some() && first.process == second.process && one < other;
+        second.invoked.is_some_and(|invoked| {
+            first.completed < invoked
+                || (first.completed == invoked && is_own && !self.are_unordered(one, other))
+        })
     }
 
     pub(super) fn ops_of(&self, txn: Node) -> Range<OpIndex> {

@@ -47,7 +47,9 @@ use std::io::Read;
 use super::edn::parser::Syntax;
 use super::edn::stream::Forms;
 use super::error::ParseError;
+use super::legend::Legend;
 use super::{Form, Format};
+use crate::history::Instants;
 use dialect::Dialect;
 use line::Line;
 
@@ -66,9 +68,19 @@ pub(crate) trait Lines {
         Vec::new()
     }
 
+    /// Takes the description of the times and the clients, if messages are to write them as the file does.
+    fn take_legend(&mut self) -> Option<Legend> {
+        None
+    }
+
     /// Whether the lines were sorted by their times, so that equal times are concurrent.
     fn follow_times(&self) -> bool {
         false
+    }
+
+    /// Whether the lines give the order of a client's operations that have identical times.
+    fn instants(&self) -> Instants {
+        Instants::Ordered
     }
 
     /// Returns the clients as the file names them, if the processes are not simply those.

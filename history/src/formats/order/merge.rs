@@ -2,6 +2,8 @@
 //!
 //! The clients of different files are different, even if they have the same name.
 
+use std::path::Path;
+
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::survey::Processes;
@@ -10,6 +12,8 @@ use crate::formats::Form;
 use crate::formats::error::{ParseError, Place};
 use crate::formats::jepsen::Lines;
 use crate::formats::jepsen::line::{CLIENT_FIELD, ID_FIELD, Kind, Line, is_nemesis};
+use crate::formats::legend::{Legend, MergedLegend};
+use crate::history::Instants;
 
 /// Collects the lines of files.
 #[derive(Default)]
@@ -18,8 +22,10 @@ pub(crate) struct Merge {
     moments: Vec<Moment>,
     /// The name of each process of all files so far, by its number.
     names: Vec<Form>,
+    legend: Option<MergedLegend>,
     omitted: Vec<String>,
     warnings: Vec<String>,
+    instants: Instants,
 }
 
 /// Lines in the order of their times.
@@ -28,6 +34,8 @@ pub(crate) struct Merged {
     moments: std::vec::IntoIter<Moment>,
     omitted: Vec<String>,
     warnings: Vec<String>,
+    legend: Option<Legend>,
+    instants: Instants,
 }
 
 impl Merge {
@@ -72,10 +80,22 @@ impl Merge {
                 None => omitted,
             });
         }
+        if lines.instants() == Instants::Unordered {
+            self.instants = Instants::Unordered;
+        }
         for warning in lines.warnings() {
             self.warn(&warning);
         }
         Ok(())
+    }
+
+    /// Notes how the file that was added last writes its times and its clients.
+    pub(crate) fn describe_file(&mut self, path: &Path, legend: &Legend) {
+        let merged = self.legend.get_or_insert_default();
+        let first_process = merged.processes();
+        let first_moment = self.moments.partition_point(|moment| (moment.process as usize) < first_process);
+        let times_ns = self.moments[first_moment..].iter().map(|moment| moment.time_ns);
+        merged.add(path, legend, times_ns, &self.names[first_process..]);
     }
 
     pub(crate) fn warn(&mut self, warning: &str) {
@@ -90,8 +110,9 @@ impl Merge {
             return Err(ParseError::at(place, distant.describe(), DistantTimes::HINT));
         }
         self.rename_namesakes();
-        let Merge { lines, moments, omitted, warnings, .. } = self;
-        Ok(Merged { lines, moments: moments.into_iter(), omitted, warnings })
+        let legend = self.legend.take().map(|legend| legend.finish(&self.names));
+        let Merge { lines, moments, omitted, warnings, instants, .. } = self;
+        Ok(Merged { lines, moments: moments.into_iter(), omitted, warnings, legend, instants })
     }
 
     /// Gives an unused number to each client that has no name, or that of an earlier one.
@@ -103,6 +124,11 @@ impl Merge {
             if name.is_nil() || (!is_nemesis(name) && !taken.insert(name)) {
                 fresh = fresh.wrapping_add(1);
                 *number = Some(fresh);
+            }
+        }
+        for (name, number) in self.names.iter_mut().zip(&numbers) {
+            if let Some(number) = *number {
+                *name = Form::Int(number);
             }
         }
         for moment in &self.moments {
@@ -128,8 +154,16 @@ impl Lines for Merged {
         self.warnings.clone()
     }
 
+    fn take_legend(&mut self) -> Option<Legend> {
+        self.legend.take()
+    }
+
     fn follow_times(&self) -> bool {
         true
+    }
+
+    fn instants(&self) -> Instants {
+        self.instants
     }
 }
 

@@ -4,8 +4,8 @@ use std::mem::{Discriminant, discriminant};
 
 use super::sheet::Sheet;
 use super::{Schema, words};
-use crate::formats::Form;
 use crate::formats::time::{Stamp, Unit};
+use crate::formats::{Form, TimeStyle};
 
 /// The times with a fraction from which the unit is inferred.
 const FRACTIONS_MAX: usize = 1024;
@@ -20,19 +20,22 @@ pub(super) struct Clock {
     pub(super) implied_unit: Option<Unit>,
     has_decimal_commas: bool,
     /// The way in which the first time is written.
-    pub(super) notation: Option<Discriminant<Stamp>>,
+    notation: Option<Discriminant<Stamp>>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct TimeColumn {
     pub(super) column: usize,
     /// The unit that the user or the name of a column states.
-    pub(super) unit: Option<Unit>,
+    unit: Option<Unit>,
 }
 
 pub(super) struct Times {
     pub(super) call_ns: u64,
     pub(super) return_ns: Option<u64>,
+    /// How the file writes them.
+    pub(super) call_style: Option<TimeStyle>,
+    pub(super) return_style: Option<TimeStyle>,
 }
 
 impl Clock {
@@ -107,7 +110,15 @@ impl Clock {
                     cell(self.call)
                 ))
             }
-            _ => Ok(Times { call_ns, return_ns }),
+            _ => {
+                let call_style = called.style(self.call.unit, self.implied_unit);
+                let return_style = if self.has_durations {
+                    call_style
+                } else {
+                    ended.style(self.end.unit, self.implied_unit)
+                };
+                Ok(Times { call_ns, return_ns, call_style, return_style })
+            }
         }
     }
 

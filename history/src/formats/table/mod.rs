@@ -37,7 +37,9 @@ use super::doubt::Doubts;
 use super::error::{FormatError, ParseError, Place};
 use super::jepsen::Lines;
 use super::jepsen::line::{Kind, Line};
+use super::legend::Legend;
 use super::order::{self, DistantTimes, Moment};
+use crate::history::Instants;
 
 /// The operations of a file, as a source of lines.
 #[derive(Default)]
@@ -48,6 +50,8 @@ pub(super) struct Table {
     functions: Vec<Form>,
     processes: Vec<Form>,
     clients: Vec<Form>,
+    legend: Option<Legend>,
+    instants: Instants,
     warnings: Vec<String>,
 }
 
@@ -141,10 +145,7 @@ impl Table {
                 Err(detail) => return Err(ParseError::invalid(sheet.places[row], detail)),
             }
         }
-        let times = |operation: &Operation| (operation.call_ns, operation.return_ns);
-        if !operations.is_sorted_by_key(times) {
-            operations.sort_by_cached_key(times);
-        }
+        clients::sort(&mut operations, schema);
         let clients = Clients::assign(&mut operations, &decoder.clients.forms, schema);
         let mut moments = moments(&operations);
         if let Err(distant) = order::sort(&mut moments)
@@ -157,6 +158,13 @@ impl Table {
             operations,
             moments: moments.into_iter(),
             functions: mapping.functions.iter().map(|function| function.name.clone()).collect(),
+            legend: Some(Legend::of_table(
+                decoder.times,
+                &clients.processes,
+                &clients.owners,
+                &decoder.clients.forms,
+            )),
+            instants: clients.instants,
             processes: clients.processes,
             clients: decoder.clients.forms,
             warnings: Vec::from_iter(clients.warning),
@@ -197,8 +205,16 @@ impl Lines for Table {
         self.warnings.clone()
     }
 
+    fn take_legend(&mut self) -> Option<Legend> {
+        self.legend.take()
+    }
+
     fn follow_times(&self) -> bool {
         true
+    }
+
+    fn instants(&self) -> Instants {
+        self.instants
     }
 
     fn clients(&self) -> Option<&[Form]> {

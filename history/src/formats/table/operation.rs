@@ -6,11 +6,11 @@ use super::audience::Effect;
 use super::mapping::{FunctionMapping, Mapping, Source};
 use super::sheet::Sheet;
 use super::{Audience, Schema, csv, words};
-use crate::formats::Form;
 use crate::formats::columns::Meaning;
 use crate::formats::edn::parser::Syntax;
 use crate::formats::error::Place;
 use crate::formats::jepsen::line::{Function, Kind};
+use crate::formats::{Form, WrittenTimes};
 
 pub(super) struct Operation {
     pub(super) place: Place,
@@ -41,6 +41,7 @@ pub(super) struct Decoder<'a> {
     mapping: &'a Mapping,
     schema: &'a Schema,
     pub(super) clients: Numbering,
+    pub(super) times: WrittenTimes,
 }
 
 impl Numbering {
@@ -55,7 +56,7 @@ impl Numbering {
 
 impl<'a> Decoder<'a> {
     pub(super) fn new(sheet: &'a Sheet, mapping: &'a Mapping, schema: &'a Schema) -> Decoder<'a> {
-        Decoder { sheet, mapping, schema, clients: Numbering::default() }
+        Decoder { sheet, mapping, schema, clients: Numbering::default(), times: WrittenTimes::default() }
     }
 
     /// Returns `None` for a row that can neither change nor observe anything.
@@ -90,6 +91,10 @@ impl<'a> Decoder<'a> {
             return Ok(None);
         }
         let times = mapping.clock.times(sheet, row)?;
+        self.times.note(times.call_ns, times.call_style);
+        if let Some(return_ns) = times.return_ns {
+            self.times.note(return_ns, times.return_style);
+        }
         let argument = self.argument(function, row)?;
         if function.function == Function::Append && function.effect == Effect::Updates && argument.is_nil() {
             return Ok(None);

@@ -31,6 +31,8 @@ pub(crate) struct Schema {
     pub(crate) initial: Option<Form>,
     /// Whether the check relies on the order of each client, so that none may be made up.
     pub(crate) needs_client_order: bool,
+    /// Whether the user says that a client's rows with equal times are in the order of the file.
+    pub(crate) has_ordered_rows: bool,
     /// The unit that the fractions of the times suggest.
     pub(crate) implied_unit: Option<Unit>,
 }
@@ -136,6 +138,7 @@ impl Schema {
             main_columns: Vec::new(),
             initial: None,
             needs_client_order: false,
+            has_ordered_rows: false,
             implied_unit: None,
         }
     }

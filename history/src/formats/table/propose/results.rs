@@ -93,10 +93,10 @@ impl Results<'_> {
             {
                 continue;
             }
-            match declared {
-                Some(meaning) => drop(meanings.insert(self.column.number(row), meaning)),
-                None if is_absent => drop(absent.insert(cell.clone())),
-                None => drop(meanings.insert(self.column.number(row), Meaning::Unknown)),
+            if declared.is_none() && is_absent {
+                absent.insert(cell.clone());
+            } else {
+                meanings.insert(self.column.number(row), declared.unwrap_or(Meaning::Unknown));
             }
         }
         meanings
@@ -259,7 +259,9 @@ fn written<'a>(sheet: &'a Sheet, mapping: &Mapping) -> FxHashSet<&'a Form> {
         match sheet.columns[at].cell(row) {
             Form::Vector(halves) if function.function == Function::Cas => written.extend(halves.last()),
             Form::Nil => {}
-            cell => drop(written.insert(cell)),
+            cell => {
+                written.insert(cell);
+            }
         }
     }
     written

@@ -144,7 +144,7 @@ fn distance(names: &Names<'_>, earlier: usize, later: usize) -> Option<f64> {
     let has_decimal_commas = clock::has_decimal_commas(names.schema);
     let time =
         |at: usize, row: usize| match clock::stamp(names.column(at).cell(row), has_decimal_commas).ok()? {
-            Stamp::Number { whole, billionths } => {
+            Stamp::Number { whole, billionths, .. } => {
                 Some(Some(i128::from(whole) * 1_000_000_000 + i128::from(billionths)))
             }
             stamp => Some(stamp.to_ns(None).ok()?.map(i128::from)),
