@@ -173,15 +173,20 @@ impl<T, E> Search<'_, T, E> {
         }
 
         let mut valid_view = None;
+        let mut has_undecided_view = false;
         for view in self.schedule.views() {
             let Trial { verdict, outcome, .. } = self.trial(&self.schedule.of_view(&view))?;
             match verdict {
                 Verdict::Invalid => return Ok(Settled::Invalid { outcome, is_one_case: false }),
                 Verdict::Valid => valid_view = Some(outcome),
-                Verdict::Unknown => {}
+                Verdict::Unknown => has_undecided_view = true,
             }
         }
         if needs.only_views {
+            // A view that adds doubt counts. One that lacks the order of the client with the final read does not.
+            if has_undecided_view && !needs.valid_view {
+                return Ok(Settled::Unknown);
+            }
             return Ok(valid_view.map_or(Settled::Unknown, Settled::Valid));
         }
 
