@@ -42,6 +42,8 @@ pub struct Input {
     pub(crate) needs_client_order: bool,
     /// The kind of model that will read it.
     pub(super) audience: Audience,
+    /// Whether one of `other_files` is a table of puts that expect versions.
+    has_versioned_part: bool,
     /// How its tables were read, once they have been. Clones share it.
     pub(super) statement: Arc<OnceLock<Vec<String>>>,
     /// Clones share it, so that the order is inferred only once.
@@ -81,6 +83,7 @@ impl Input {
             other_files: Vec::new(),
             needs_client_order: false,
             audience: Audience::Keys,
+            has_versioned_part: false,
             statement: Arc::default(),
             findings: Arc::default(),
             may_restart: false,
@@ -219,6 +222,12 @@ impl Input {
     /// Prepares it for a model, which decides what the words of a table mean. A table may also state its initial value.
     pub(crate) fn read_for(&mut self, model: &ModelKind) -> Result<(), FormatError> {
         self.audience = Audience::of(model);
+        // The first file may have only reads, which do not show that the puts expect versions.
+        for path in self.other_files.iter().filter(|_| model.is_key_value() && !self.is_untyped) {
+            let part = Input { columns: self.columns.clone(), ..Input::new(path, self.format) };
+            self.has_versioned_part |=
+                part.open().is_ok_and(|it| it.schema.is_some() && it.layout.is_versioned());
+        }
         if self.initial.is_none() && !self.is_untyped && !model.has_rules() {
             self.initial = self.open()?.schema.and_then(|schema| schema.initial).map(|form| form.to_string());
         }
@@ -236,11 +245,14 @@ impl Input {
     }
 
     pub(super) fn rules_for(&self, detected: &Detected) -> Rules {
-        let may_infer = self.format.is_none() && self.independent != Some(false);
+        // The columns of a table say whether it has versions.
+        let is_table = detected.schema.is_some() && !self.is_untyped;
+        let may_infer = is_table || (self.format.is_none() && self.independent != Some(false));
         Rules {
             layout: self.layout.unwrap_or(detected.layout),
             independent: self.independent,
             is_versioned: self.format == Some(Format::JepsenVersions)
+                || self.has_versioned_part
                 || (may_infer && detected.layout.is_versioned()),
             is_transactional: false,
             is_untyped: self.is_untyped,

@@ -68,6 +68,16 @@ impl Declaration {
         Declaration::Column { role, function: None, name: name.to_owned() }
     }
 
+    /// Returns the column that it is about, if any.
+    pub(super) fn column_name(&self) -> Option<&str> {
+        match self {
+            Declaration::Column { name, .. }
+            | Declaration::Ignore { name, .. }
+            | Declaration::Numbers(name) => Some(name),
+            _ => None,
+        }
+    }
+
     /// Parses the two sides of a `=`.
     pub(super) fn parse(subject: &str, word: String) -> Result<Declaration, String> {
         let (head, suffix) = match subject.split_once('.') {

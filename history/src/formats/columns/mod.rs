@@ -58,12 +58,13 @@ impl Columns {
 
     /// Returns the names of all columns that the user mentions.
     pub(super) fn names(&self) -> impl Iterator<Item = (&Declaration, &str)> {
-        self.declarations.iter().filter_map(|declaration| match declaration {
-            Declaration::Column { name, .. }
-            | Declaration::Ignore { name, .. }
-            | Declaration::Numbers(name) => Some((declaration, name.as_str())),
-            _ => None,
-        })
+        self.declarations.iter().filter_map(|declaration| Some((declaration, declaration.column_name()?)))
+    }
+
+    /// Drops the declarations of columns that are not among `names`.
+    pub(super) fn keep_present(&mut self, names: &[&str]) {
+        let is_present = |given: &str| names.iter().any(|name| ends_in(name, given));
+        self.declarations.retain(|declaration| declaration.column_name().is_none_or(is_present));
     }
 
     /// Returns the position of the name that suits a role best.

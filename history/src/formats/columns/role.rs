@@ -50,7 +50,8 @@ const ROLES: [(Role, &str); 23] = [
     (Role::Duration, "duration latency elapsed took"),
     (
         Role::Client,
-        "client process clientid processid proc pid thread threadid tid worker workerid session sessionid cid",
+        "client process clientid processid proc pid thread threadid tid worker workerid session sessionid cid \
+         clientname threadname workername",
     ),
     (Role::Op, "op f operation function func fn optype opname method action command cmd kind type call tag"),
     (Role::Key, "key k register object"),

@@ -111,7 +111,10 @@ impl Table {
         let _damaged = schema.fill(stream, &mut sheet);
         sheet.tear_open_ends();
         schema.initial = sheet.initial.take();
-        let Ok(mapping) = propose(&mut sheet, schema).mapping else { return Table::default() };
+        // A column that the user names may first appear later, or in another file.
+        let mut lenient = schema.clone();
+        lenient.given.keep_present(&sheet.names());
+        let Ok(mapping) = propose(&mut sheet, &lenient).mapping else { return Table::default() };
         let main_columns = [mapping.op, mapping.clock.call.column, mapping.clock.end.column];
         schema.main_columns = main_columns.map(|at| sheet.columns[at].name.clone()).into();
         schema.implied_unit = mapping.clock.implied_unit;

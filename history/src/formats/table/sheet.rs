@@ -63,6 +63,10 @@ pub(super) struct OpenEnd {
 }
 
 impl Sheet {
+    pub(super) fn names(&self) -> Vec<&str> {
+        self.columns.iter().map(|column| column.name.as_str()).collect()
+    }
+
     pub(super) fn rows(&self) -> std::ops::Range<usize> {
         0..self.places.len()
     }

@@ -18,6 +18,7 @@ fn a_drawn_table_gets_the_verdict_of_brute_force() {
     let count: u64 = std::env::var("ORDEAL_TABLES").map_or(320, |count| count.parse().expect("a number"));
     let mut refused = 0;
     let mut invalid = 0;
+    let mut wrong = Vec::new();
     for (seed, model) in (0..count).zip(Model::ALL.into_iter().cycle()) {
         let rng = &mut Pcg64::seed_from_u64(seed);
         let keys = rng.random_range(1..=2);
@@ -35,15 +36,17 @@ fn a_drawn_table_gets_the_verdict_of_brute_force() {
         }
         let assumptions = files.settle();
         let verdict = if is_valid { Verdict::Valid } else { Verdict::Invalid };
-        assert_eq!(
-            files.check(),
-            Ok(verdict),
-            "seed {seed}, {model:?}, assuming {assumptions:?}:\n{}",
-            texts.join("\n")
-        );
+        let found = files.check();
+        if found != Ok(verdict) {
+            wrong.push(format!(
+                "seed {seed}, {model:?}, assuming {assumptions:?}: {found:?}\n{}",
+                texts.join("\n")
+            ));
+        }
         refused += u64::from(assumptions.is_some());
         invalid += u64::from(!is_valid);
     }
+    assert!(wrong.is_empty(), "{} are wrong:\n{}", wrong.len(), wrong.join("\n"));
     assert!((count / 10..count * 2 / 3).contains(&refused), "{refused} of {count} were refused");
     assert!(invalid > count / 10, "{invalid} of {count} were invalid");
 }

@@ -6,7 +6,7 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::names::Names;
-use super::outcomes::has_flags;
+use super::outcomes::{STATUSES_MAX, has_flags};
 use super::usage::Usage;
 use super::{Step, doubt, quoted};
 use crate::formats::Form;
@@ -22,9 +22,6 @@ const UNIQUE_ROWS_MIN: usize = 8;
 
 /// The rows that show whether a column is unique, and what it most resembles.
 const SAMPLE_ROWS: usize = 2048;
-
-/// A column with more different values does not look like a status.
-const STATUSES_MAX: usize = 6;
 
 /// Also makes those columns the further fields of the operations.
 pub(super) fn examine(names: &Names<'_>, answered: &Usage, mapping: &mut Mapping) -> Step<()> {

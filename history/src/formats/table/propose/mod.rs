@@ -78,7 +78,7 @@ fn amend(sheet: &mut Sheet, schema: &Schema) -> Step<()> {
         match declaration {
             Declaration::LastRow { is_torn: true } => sheet.tear_open_ends(),
             Declaration::Omitted(name) => {
-                drop(sheet.position(None, name.as_bytes(), 0).map_err(Halt::Error)?)
+                sheet.position(None, name.as_bytes(), 0).map_err(Halt::Error)?;
             }
             _ => {}
         }

@@ -12,8 +12,11 @@ use crate::formats::{Columns, Form};
 /// The last words of the names of columns that cannot matter to a verdict.
 const HARMLESS: &str = "node server host replica peer leader endpoint address addr port url region zone by latency \
     duration elapsed rtt took time timestamp ts date clock at attempt attempts retry retries tries trace span note \
-    notes comment description label term index idx seq seqno sequence line row thread process client worker pid \
-    session phase final size bytes";
+    notes comment description label term index idx seq seqno sequence line row \
+    phase final size bytes";
+
+/// These matter only while no column is known as the client.
+const CLIENT_WORDS: &str = "client process thread worker pid session";
 
 /// What a column such as `op_id` may identify and still be harmless, besides the things above.
 const ROW_WORDS: &str = "op operation request req call event message msg rpc record entry unique";
@@ -23,17 +26,18 @@ pub(super) struct Names<'a> {
     pub(super) sheet: &'a Sheet,
     pub(super) schema: &'a Schema,
     is_taken: Vec<bool>,
+    pub(super) has_client: bool,
 }
 
 impl<'a> Names<'a> {
     pub(super) fn new(sheet: &'a Sheet, schema: &'a Schema) -> Step<Names<'a>> {
-        let names = Vec::from_iter(sheet.columns.iter().map(|column| column.name.as_str()));
+        let names = sheet.names();
         // One flag may serve several files, so a column to ignore need not exist.
         let mut given = schema.given.clone();
         given.declarations.retain(|declaration| !matches!(declaration, Declaration::Ignore { .. }));
         match given.missing(&names) {
             Some(detail) => Err(Halt::Error(detail)),
-            None => Ok(Names { sheet, schema, is_taken: vec![false; names.len()] }),
+            None => Ok(Names { sheet, schema, is_taken: vec![false; names.len()], has_client: false }),
         }
     }
 
@@ -131,6 +135,7 @@ impl<'a> Names<'a> {
         let is_id = parts.pop_if(|last| is_in("id uuid uid name no num number count", last)).is_some();
         match parts.last() {
             None => stem.is_empty() || is_in("id uuid uid", &simplified(stem)),
+            Some(last) if is_in(CLIENT_WORDS, last) => self.has_client,
             Some(last) => is_in(HARMLESS, last) || (is_id && is_in(ROW_WORDS, last)),
         }
     }
@@ -142,7 +147,7 @@ impl<'a> Names<'a> {
 
     /// Lists the columns, for an error.
     pub(super) fn listed(&self) -> String {
-        Vec::from_iter(self.sheet.columns.iter().map(|column| column.name.as_str())).join(", ")
+        self.sheet.names().join(", ")
     }
 
     /// A struct that is named for a role only says on which side its fields are.

@@ -15,6 +15,9 @@ use crate::formats::table::{Audience, words};
 /// A text that has fewer bytes before its first digit is not shortened to a pattern.
 const STEM_BYTES_MIN: usize = 4;
 
+/// A column with more different words does not look like a status.
+pub(super) const STATUSES_MAX: usize = 6;
+
 /// The columns that have the names of outcomes.
 pub(super) struct OutcomeColumns {
     status: Option<usize>,
@@ -51,6 +54,9 @@ pub(super) fn translate(
     functions: &mut [FunctionMapping],
 ) -> Step<Outcomes> {
     let status = columns.status.or_else(|| unnamed_status(names, rows, functions).map(|at| names.take(at)));
+    if status.is_none() {
+        require_no_status(names)?;
+    }
     let flag =
         |at: usize| Flag { column: at, truths: names.column(at).values.iter().map(words::truth).collect() };
     let table = Rows { names, rows, functions };
@@ -172,6 +178,33 @@ fn unnamed_status(
         let observes = |row: usize| functions[rows.of_row(row)].effect == Effect::Observes;
         says_ok.contains(&true) && names.sheet.rows().any(|row| says_ok[column.number(row)] && observes(row))
     })
+}
+
+/// A column that mixes words for outcomes with other words is probably the status.
+fn require_no_status(names: &Names<'_>) -> Step<()> {
+    for at in names.free(None).filter(|at| !names.is_harmless(*at)) {
+        let column = names.column(at);
+        let has_usual_name =
+            Role::all().any(|role| role.rank(&column.field).is_some() && role.depends_on_function());
+        let is_full = || names.sheet.rows().all(|row| !words::is_blank(column.cell(row)));
+        let known =
+            column.values.iter().take(STATUSES_MAX + 1).filter(|cell| words::status(cell).is_some()).count();
+        if column.values.len() <= STATUSES_MAX + 1
+            && !has_usual_name
+            && !has_flags(column)
+            && 2 * known >= column.values.len() - 1
+            && known > 0
+            && is_full()
+        {
+            let question = format!("the column {} has words for outcomes", quoted(&column.name));
+            return doubt(
+                question,
+                Declaration::column(Role::Status, &column.name),
+                format!("ignore={}", column.name),
+            );
+        }
+    }
+    Ok(())
 }
 
 /// The rows of a sheet with their functions.

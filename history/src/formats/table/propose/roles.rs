@@ -39,6 +39,7 @@ pub(super) fn find(names: &mut Names<'_>) -> Step<Roles> {
     let duration = names.declared(Role::Duration, None);
     let end = duration.or_else(|| names.find(Role::Return, None, has_times)).map(|at| names.take(at));
     let client = names.find(Role::Client, None, |_| true).map(|at| names.take(at));
+    names.has_client = client.is_some();
     let op = function_column(names).map(|at| names.take(at));
     let key =
         names.find(Role::Key, None, |at| sheet.columns[at].is_struct != Some(true)).map(|at| names.take(at));
@@ -126,8 +127,8 @@ fn missing_time(names: &Names<'_>, call: Option<usize>, end: Option<usize>) -> H
         }
     }
     let assumption = match (best, names.usual(Role::Duration, None).first()) {
-        (_, Some(at)) if role == Role::Return => Declaration::column(Role::Duration, &names.column(*at).name),
         (Some((_, at)), _) => Declaration::column(role, &names.column(at).name),
+        (_, Some(at)) if role == Role::Return => Declaration::column(Role::Duration, &names.column(*at).name),
         _ => return Halt::Error(format!("{question}; the file has {}", names.listed())),
     };
     let question = match &assumption {

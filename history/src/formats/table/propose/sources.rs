@@ -54,7 +54,7 @@ impl Finder<'_> {
         let value = self.filled(Role::Value, self.called).filter(|at| !result.columns().contains(at));
         match self.function.function {
             Function::Cas => return self.halves(value),
-            Function::Transfer if let Some(parts) = self.transfer(value) => return Ok(parts),
+            Function::Transfer if let Some(parts) = self.transfer(value)? => return Ok(parts),
             _ => {}
         }
         if !audience.has_plain_values() || self.function.effect == Effect::Opaque {
@@ -84,11 +84,16 @@ impl Finder<'_> {
         {
             return Ok(Source::One);
         }
+        self.missing_argument(
+            self.candidates(self.called).into_iter().filter(|at| !result.columns().contains(at)),
+        )
+    }
+
+    fn missing_argument(&self, candidates: impl Iterator<Item = usize>) -> Step<Source> {
         let question = format!("no column is known as the argument of {}", quoted(&self.function.word));
         let usual = self.names.find(Role::Value, Some(self.function), |_| true);
         let variety =
             |at: &usize| (self.names.hints_at(*at, Role::Value), self.names.column(*at).values.len());
-        let candidates = self.candidates(self.called).into_iter().filter(|at| !result.columns().contains(at));
         match (candidates.max_by_key(variety), usual) {
             (Some(at), None) => {
                 doubt(question, Declaration::column(Role::Value, self.name(at)), "value=COLUMN")
@@ -141,14 +146,16 @@ impl Finder<'_> {
         }
     }
 
-    fn transfer(&self, value: Option<usize>) -> Option<Source> {
+    /// Returns `None` unless the accounts have columns of their own.
+    fn transfer(&self, value: Option<usize>) -> Step<Option<Source>> {
         let column = |role| self.filled(role, self.called);
-        let parts = [
-            ("from", column(Role::From)?),
-            ("to", column(Role::To)?),
-            ("amount", column(Role::Amount).or(value)?),
-        ];
-        Some(Source::Fields(parts.into_iter().map(|(name, at)| (Form::keyword(name), at)).collect()))
+        let (Some(from), Some(to)) = (column(Role::From), column(Role::To)) else { return Ok(None) };
+        let Some(amount) = column(Role::Amount).or(value) else {
+            let candidates = self.candidates(self.called).into_iter().filter(|at| ![from, to].contains(at));
+            return self.missing_argument(candidates).map(Some);
+        };
+        let parts = [("from", from), ("to", to), ("amount", amount)];
+        Ok(Some(Source::Fields(parts.into_iter().map(|(name, at)| (Form::keyword(name), at)).collect())))
     }
 
     fn result(&self) -> Step<Source> {
@@ -212,13 +219,12 @@ impl Finder<'_> {
         }
         let is_own_column = |at: &usize| {
             (0..self.mapping.functions.len()).all(|other| {
-                self.mapping.functions[other].effect != Effect::Updates || !self.called.sets(other, *at)
+                self.mapping.functions[other].effect == Effect::Observes || !self.called.sets(other, *at)
             })
         };
-        let rivals = self
-            .candidates(self.answered)
-            .into_iter()
-            .filter(|at| !is_input(at) && (is_own_column(at) || self.has_written_values(*at)));
+        let rivals = self.candidates(self.answered).into_iter().filter(|at| {
+            !is_input(at) && (is_own_column(at) || (value.is_none() && self.has_written_values(*at)))
+        });
         let rival = rivals
             .rev()
             .max_by_key(|at| (self.has_written_values(*at), self.names.hints_at(*at, Role::Result)));
@@ -299,6 +305,10 @@ impl Finder<'_> {
 
     /// Whether one of the first cells that this function has in a column is the argument of an update.
     fn has_written_values(&self, at: usize) -> bool {
+        // The other models return sums and collections.
+        if !matches!(self.names.schema.audience, Audience::Keys | Audience::Queues) {
+            return false;
+        }
         let sheet = self.names.sheet;
         let sample =
             FxHashSet::from_iter(self.cells(at).filter(|cell| !words::is_blank(cell)).take(SAMPLE_CELLS));
