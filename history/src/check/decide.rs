@@ -6,7 +6,7 @@ use crate::check::fast::zones::Zone;
 use crate::check::fast::{self, Fast};
 use crate::check::problem::{View, entries};
 use crate::check::report::Verdict;
-use crate::check::ties::{self, Needs, Repair, Settled, Span, Ties, Trial, blocks};
+use crate::check::ties::{self, Needs, Repair, Settled, Span, Ties, Timing, Trial, blocks};
 use crate::history::Instants;
 use crate::linear::register::{self, Attempt};
 use crate::linear::{self, Limit, Limits};
@@ -90,6 +90,12 @@ pub(crate) fn in_program_order(
     };
     if let Some(decision) = by_blocks(views, &ties, order) {
         return decision;
+    }
+    // Where few operations touch, a guess is usually right, and the search by times has more reductions.
+    let (guessed, extra_steps) = by_timings(views, &ties.guess(), &ties::brief_limits(limits, views.len()));
+    *steps += extra_steps;
+    if matches!(guessed, Decision::Order(_)) {
+        return guessed;
     }
     repaired(views, instants, order, limits, steps).unwrap_or_else(|| settled(views, &ties, limits, steps))
 }
@@ -180,21 +186,25 @@ fn repaired(
     }
 }
 
+/// Like [`by_time`], with other times.
+fn by_timings(views: &[View<'_>], timings: &[Timing], limits: &Limits<'_>) -> (Decision, u64) {
+    let mut operations = Vec::from_iter(views.iter().map(|view| view.operation.clone()));
+    for (operation, timing) in operations.iter_mut().zip(timings) {
+        timing.apply(operation);
+    }
+    let retimed = Vec::from_iter(views.iter().zip(&operations).map(|(view, operation)| view.with(operation)));
+    by_time(&retimed, limits)
+}
+
 /// Decides by trials on finer times.
 fn settled(views: &[View<'_>], ties: &Ties, limits: &Limits<'_>, steps: &mut u64) -> Decision {
     let indexes = indexes(views);
-    let mut operations = Vec::from_iter(views.iter().map(|view| view.operation.clone()));
     let mut taken = 0;
     let settled = ties.settle(Needs::default(), limits, |timings| {
         if taken >= limits.steps {
             return Err(Decision::GaveUp(Limit::Steps, 0, views.len()));
         }
-        for (operation, timing) in operations.iter_mut().zip(timings) {
-            timing.apply(operation);
-        }
-        let retimed =
-            Vec::from_iter(views.iter().zip(&operations).map(|(view, operation)| view.with(operation)));
-        let (decision, extra_steps) = by_time(&retimed, limits);
+        let (decision, extra_steps) = by_timings(views, timings, limits);
         taken += extra_steps.max(views.len() as u64);
         let (verdict, cited) = match &decision {
             Decision::Order(_) => (Verdict::Valid, Vec::new()),

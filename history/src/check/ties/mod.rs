@@ -24,6 +24,7 @@ use std::ops::Range;
 use rustc_hash::FxHashMap;
 
 pub(super) use self::repair::{Repair, repair};
+use self::schedule::Schedule;
 pub(super) use self::schedule::Timing;
 pub(super) use self::settle::{Needs, Settled, Trial};
 use super::report::Verdict;
@@ -185,6 +186,12 @@ impl Ties {
             }
             Ok(Settled::Unknown) => Decision::GaveUp(linear::Limit::Time, linear::Stuck::default()),
         }
+    }
+
+    /// Returns times that keep the order of every client, and order the other events of each tick by a guess.
+    pub(super) fn guess(&self) -> Vec<Timing> {
+        let schedule = Schedule::new(self);
+        schedule.complete(&vec![Vec::new(); schedule.ticks.len()])
     }
 
     /// Returns the pairs that, with real time and transitivity, make up the order of the clients.
