@@ -46,9 +46,14 @@ struct Busy {
 
 impl Clients {
     /// Replaces the client of each operation by a process. The operations are in the order of their calls.
-    pub(super) fn assign(operations: &mut [Operation], names: &[Form], schema: &Schema) -> Clients {
+    pub(super) fn assign(
+        operations: &mut [Operation],
+        names: &[Form],
+        schema: &Schema,
+        is_porcupine: bool,
+    ) -> Clients {
         // Porcupine does not need `ClientId`, so many programs leave it at 0.
-        let are_named = !(names == [Form::Nil] || (!schema.has_plain_function && names == [Form::Int(0)]));
+        let are_named = !(names == [Form::Nil] || (is_porcupine && names == [Form::Int(0)]));
         let mut is_concurrent: Vec<bool> = names.iter().map(|name| name.is_nil() || !are_named).collect();
         let mut previous: Vec<Option<usize>> = vec![None; names.len()];
         let mut has_twins = vec![false; names.len()];

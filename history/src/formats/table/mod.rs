@@ -149,7 +149,9 @@ impl Table {
             }
         }
         clients::sort(&mut operations, schema);
-        let clients = Clients::assign(&mut operations, &decoder.clients.forms, schema);
+        // In one of several files, a lone client 0 is simply the first.
+        let is_porcupine = sheet.columns[mapping.op].parent.is_some() && sheet.file_starts.len() == 1;
+        let clients = Clients::assign(&mut operations, &decoder.clients.forms, schema, is_porcupine);
         let mut moments = moments(&operations);
         if let Err(distant) = order::sort(&mut moments)
             && !is_sample
