@@ -6,7 +6,8 @@ set -u
 [ $# = 2 ] || { echo "usage: $0 BINARY TARBALL" >&2; exit 2; }
 bin=$(realpath -e "$1") && tarball=$(realpath -e "$2") && work=$(mktemp -d) || exit 2
 unset ORDEAL_ENDPOINTS ORDEAL_CLUSTER ORDEAL_STORE
-limit=120 right=0 up=
+# The limit only ends a command that hangs. One for the whole script would measure the machine.
+limit=90 right=0 up=
 end() {
     [ -z "$up" ] || { kill "$up" 2>/dev/null; wait "$up"; }
     rm -rf "$work"
@@ -14,11 +15,10 @@ end() {
 }
 trap end EXIT
 fail() { echo "FAILED after $SECONDS s (load $(cut -d' ' -f1 /proc/loadavg)): $*" >&2; exit 1; }
-# expect CODE ARGS…: runs the binary within the time that is left; what it prints is in `out`.
+# expect CODE ARGS…: runs the binary; what it prints is in `out`.
 expect() {
-    local want=$1 left=$((limit - SECONDS)) code; shift
-    [ "$left" -gt 0 ] || fail "out of time before: $*"
-    timeout -k 1 "$left" "$bin" "$@" >out 2>err; code=$?
+    local want=$1 code; shift
+    timeout -k 1 "$limit" "$bin" "$@" >out 2>err; code=$?
     [ "$code" = "$want" ] || fail "ordeal $*: exit code $code, not $want: $(tail -qn3 err out)"
 }
 says() { grep -Eq "$1" out || fail "no '$1' in: $(tail -n3 out)"; }
@@ -39,21 +39,22 @@ stored invalid 10 '^not linearizable:'
 
 # Each log by itself: in the cluster the others would repair one that is not understood.
 for node in n1 n2 n3; do expect 0 node inspect wal "cluster/$node"; : >"cluster/$node/log"; done
-timeout -k 2 $((limit + 1 - SECONDS)) "$bin" cluster up --dir cluster --net "${COMPAT_NET:-proxy}" >up.out 2>&1 &
-up=$!
+"$bin" cluster up --dir cluster --net "${COMPAT_NET:-proxy}" >up.out 2>&1 &
+up=$! deadline=$((SECONDS + limit))
 until grep -qs '^export ORDEAL_ENDPOINTS=' up.out; do
     kill -0 "$up" 2>/dev/null || fail "the cluster does not open: $(tail -n5 up.out)"
+    [ "$SECONDS" -lt "$deadline" ] || fail "the cluster does not open in $limit s: $(tail -n5 up.out)"
     sleep 0.1
 done
 ORDEAL_ENDPOINTS=$(sed -n 's/^export ORDEAL_ENDPOINTS=//p' up.out); export ORDEAL_ENDPOINTS
-for n in {000..199}; do
-    expect 0 kv get "k$n"
-    if [ "$(<out)" = "v$n" ]; then right=$((right + 1)); else echo "k$n is '$(<out)'" >&2; fi
-done
-[ "$right" = 200 ] || fail "wrong values"
+expect 0 kv list --values --timeout ${limit}s
+right=$(sort -u out | grep -cE '^k([0-9]{3})\s+v\1$')
+[ "$right" = 200 ] || fail "wrong values: $(cat out)"
+# A list asks every shard, but a get must also hash its key to the shard that holds it.
+for n in {000..199..10}; do expect 0 kv get "k$n"; says "^v$n\$"; done
 expect 0 kv shards show; says '^g2 .* s0\b'
 # The logs are whole, so the values would be right without the snapshots, too.
-expect 0 kv status --wide
+expect 0 kv status --wide --timeout ${limit}s
 [ "$(grep -Ec ' g[12] .* [0-9]+/[0-9]+ ' out)" = 6 ] || fail "not all six replicas have their snapshot"
 ! grep -Ei '(WARN|ERROR).*(snap|damage)' cluster/n?/log || fail "a node complains of its files"
 expect 0 kv put written later

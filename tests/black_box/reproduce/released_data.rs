@@ -15,6 +15,7 @@ fn every_released_archive_opens() {
     let files = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
     let archives: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "xz")).collect();
     assert!(!archives.is_empty());
+    test_support::cluster_slots(1);
     for archive in archives {
         let checked =
             execute(Command::new("bash").arg(dir.join("compat.sh")).arg(ORDEAL).arg(archive)).exits(0);
@@ -51,6 +52,7 @@ fn a_run_with_version_1_of_the_jobs_file_keeps_its_verdict_its_names_and_its_tab
 
 #[test]
 fn the_runs_backup_and_nightly_store_of_c10d5e2_open() {
+    test_support::cluster_slots(1);
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/c10d5e2/compat-c10d5e2.sh");
     assert_eq!(execute(Command::new("bash").arg(script).arg(ORDEAL)).exits(0).stdout, "compatible\n");
 }
