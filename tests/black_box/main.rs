@@ -51,6 +51,11 @@ fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text.trim()).expect("one line of JSON")
 }
 
+/// Returns the reason for a run's weakness of this kind. A busy machine may add others, such as `few-operations`.
+fn weakness<'a>(summary: &'a serde_json::Value, kind: &str) -> Option<&'a str> {
+    summary["weak"].as_array()?.iter().find(|weakness| weakness["kind"] == kind)?["reason"].as_str()
+}
+
 /// The result of a command. Its assertions print the output when they fail.
 struct CommandOutput {
     code: Option<i32>,

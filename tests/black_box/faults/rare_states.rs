@@ -1,9 +1,9 @@
 //! Rare states: their declaration, background actions, and the episodes that arrange a snapshot's installation.
 
-use serde_json::Value;
 use test_support::{Need, require};
 
 use crate::support::example::{Example, timed_episodes};
+use crate::weakness;
 
 const TABLES: &str = r#"
 [actions]
@@ -16,10 +16,6 @@ marker = "starts as pid"
 flush = { log = "^flushed", unless = { fsync = ["on"] } }
 
 [ready]"#;
-
-fn weakness<'a>(summary: &'a Value, kind: &str) -> Option<&'a str> {
-    summary["weak"].as_array()?.iter().find(|it| it["kind"] == kind)?["reason"].as_str()
-}
 
 #[test]
 fn the_set_up_check_needs_one_node_that_accepts_each_action() {

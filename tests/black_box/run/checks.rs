@@ -6,7 +6,7 @@ use serde_json::Value;
 use test_support::{Need, require};
 
 use crate::support::example::Example;
-use crate::{ORDEAL, execute, json};
+use crate::{ORDEAL, execute, json, weakness};
 
 /// One register store. The parameters say where its journal is, and how it writes to it.
 const SERVER: &str = r#"
@@ -166,11 +166,8 @@ fn an_action_that_never_works_is_reported_and_counts_as_not_run() {
     let Some(example) = system(action, "pause n1 for 0.1") else { return };
     example.write("faults", "0 on answer 400: pause n1 for 0.1\n");
     let summary = example.json(&format!("{RUN} --action-interval 50ms"), 0);
-    let weak = &summary["weak"][0];
-    assert!(
-        weak["kind"] == "failed-actions" && weak["reason"].to_string().contains("compact"),
-        "{summary:#}"
-    );
+    let reason = weakness(&summary, "failed-actions");
+    assert!(reason.is_some_and(|reason| reason.contains("compact")), "{summary:#}");
     assert!(summary["coverage"]["never_reached"].to_string().contains("compact"), "{summary:#}");
 }
 
