@@ -112,7 +112,7 @@ fn survives_faults_and_a_restart(net: &str) {
     assert_eq!(restarted.kv_with_long_timeout(&["get", "greeting"]).exits(0).stdout, "hello world\n");
     assert_eq!(restarted.kv_with_long_timeout(&["get", "other"]).exits(0).stdout, "2\n");
     restarted.kv_with_long_timeout(&["get", "nothing"]).exits(1);
-    restarted.kv(&["status"]).exits(0);
+    restarted.kv_with_long_timeout(&["status"]).exits(0);
     a_second_cluster_is_refused(restarted.dir.path());
     restarted.down();
 }

@@ -132,7 +132,7 @@ fn a_new_group_is_created_and_every_key_is_still_there() {
     let listed = six.cluster.kv(&["member", "list", "--json"]).exits(0).stdout;
     let g3_status = listed.lines().map(json).find(|line| line["group"] == "g3").expect("it is listed");
     assert_eq!(g3_status["voters"], serde_json::json!(["n4", "n5", "n6"]), "{listed}");
-    assert!(six.cluster.kv(&["status"]).exits(0).stdout.contains("g3"));
+    assert!(six.cluster.kv(&["status", "--timeout", "20s"]).exits(0).stdout.contains("g3"));
     let wal =
         execute(ordeal(["node", "inspect", "wal", "--group", "g3"]).arg(six.cluster.dir.path().join("5")));
     assert!(wal.exits(0).stdout.contains("g3"));

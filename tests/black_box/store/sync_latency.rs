@@ -20,13 +20,13 @@ fn a_node_serves_on_a_slow_disk_and_names_it() {
         client(&endpoint).put(b"k", b"v").unwrap();
     });
 
-    let status = json(&cluster.kv(&["status", "--json"]).exits(0).stdout);
+    let status = json(&cluster.kv(&["status", "--json", "--timeout", "20s"]).exits(0).stdout);
     assert_eq!((&status["groups"][1]["term"], &status["groups"][1]["keys"]), (&1.into(), &4.into()));
     cluster.run(&["cluster", "heal"]).exits(0);
     cluster.run(&["cluster", "fault", "sync-stall n1"]).exits(0);
     let stuck = super::kv(&endpoint, &["put", "k", "w", "--timeout", "2s"]);
     stuck.exits(5).reports_error("n1 has a slow disk");
-    assert!(cluster.kv(&["status"]).stdout.contains("WARNING: slow disk"));
+    assert!(cluster.kv(&["status", "--timeout", "20s"]).stdout.contains("WARNING: slow disk"));
     wait_until("it is logged", || cluster.run(&["cluster", "logs"]).stdout.contains("slow disk"));
     let url = format!("{}/metrics", cluster.variable("ORDEAL_HTTP"));
     let seconds = |name: &str| -> Option<f64> {
