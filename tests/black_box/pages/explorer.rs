@@ -161,6 +161,11 @@ fn compare(tab: &mut Tab, show: &dyn Fn() -> Command, filters: impl Iterator<Ite
 
 #[test]
 fn the_page_and_the_terminal_select_the_same_operations() {
+    compare_random_filters(21);
+}
+
+/// Compares `count` random filters on each of three histories.
+fn compare_random_filters(count: usize) {
     let mut random = Random(7);
     // Unix times in nanoseconds are too large for the numbers of JavaScript.
     for (flags, base_ns, step_ns) in
@@ -170,8 +175,9 @@ fn the_page_and_the_terminal_select_the_same_operations() {
             return;
         };
         let show = || example.command(format!("show history.edn {flags}").trim_end());
-        let filters = (0..70).map(|_| filter(&mut random, base_ns, step_ns));
-        assert!(compare(&mut tab, &show, filters) > 25, "{flags}");
+        let filters = (0..count).map(|_| filter(&mut random, base_ns, step_ns));
+        let selective = compare(&mut tab, &show, filters);
+        assert!(14 * selective > 5 * count, "{flags}: only {selective} of {count} filters are selective");
         assert_eq!(tab.eval("[window.injected, document.images.length]"), json!([null, 0]));
     }
 }
@@ -350,4 +356,14 @@ fn the_terminal_leads_back_to_the_file_and_counts_errors() {
     example.run("show h.edn --where f:cass").exits(0).stderr_has("the functions ");
     example.run("show h.edn --where time:5").exits(2).reports_error("unit");
     example.run("show h.edn --where colour:red").exits(2).stderr_has("is no field");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn the_page_and_the_terminal_agree_on_many_filters() {
+        compare_random_filters(70);
+    }
 }
