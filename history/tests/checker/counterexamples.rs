@@ -65,7 +65,9 @@ impl Builder {
     /// confirms.
     fn core(self, max_len: usize) -> (Certificate, Frontier) {
         let history = History { operations: self.operations };
-        let report = check(&history, &Budget::default(), &|_| {});
+        // In the global pool, the time for the explanation would run out behind the searches of other tests.
+        let pool = rayon::ThreadPoolBuilder::new().build().expect("threads");
+        let report = pool.install(|| check(&history, &Budget::default(), &|_| {}));
         assert_eq!(report.verdict, Verdict::Invalid);
         let certificate = report.keys[0].certificate.clone();
         let core = certificate.core(&history).expect("a core");
