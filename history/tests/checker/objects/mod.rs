@@ -4,7 +4,9 @@ mod bank;
 mod queue;
 
 use std::fmt::Write;
+use std::time::Duration;
 
+use ordeal_history::Budget;
 use ordeal_history::check::{Analysis, Pipeline};
 use ordeal_history::formats::Input;
 use rand::RngExt;
@@ -102,7 +104,8 @@ fn check(history: &[Recorded], model: &str, initial: Option<String>) -> Analysis
     let mut input = Input::new(file.path(), None);
     input.initial = initial;
     let mut pipeline = Pipeline::new(input, model.parse().ok()).expect("a known format");
-    pipeline.budget.memory_bytes = 64 << 20;
+    // These tests are about verdicts and memory, so the time only ends a search that would never finish.
+    pipeline.budget = Budget { time: Duration::from_mins(15), memory_bytes: 64 << 20 };
     let checked = pipeline.run(&|_| {}).expect("a well-formed history");
     assert!(checked.report.is_none(), "{model} is no model of keys");
     checked.analysis
