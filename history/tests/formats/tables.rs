@@ -20,6 +20,7 @@ fn the_usual_names_and_spellings_are_recognized() {
         "Run 7\n\n# notes\nf\tvalue\tt_invoke\tt_return\nwrite\ta\t1\t2\n\t\t\t\nread\t@\t3\t4",
         "process, call, arg, return, call_time, return_time\n1, write, a, , 1, 2\n2, read, , @, 3, 4\n",
         "op,value,result,start,end\nwrite,a,ok,1,2\nread,@,ok,3,4\nread,c,timeout,5,6\n",
+        "op,value,start,end\rwrite,a,1,2\rread,@,3,4\r",
         "op,value,start,end\nwrite,a,1,2\nend,start,value,op\n4,3,@,read\n",
         r#"{"client":"c1","type":"write","value":"a","timestamp":1,"end":2}
            {"client":"c2","type":"read","result":"@","timestamp":3,"end":4}"#,

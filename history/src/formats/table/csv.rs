@@ -26,6 +26,7 @@ const END: &[u8] = b"\n\n";
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Header {
     pub(super) delimiter: u8,
+    line_end: u8,
     rows_above: usize,
     /// How many of the function and the two times it names.
     known_columns: usize,
@@ -41,9 +42,10 @@ struct Layout {
     is_padded: bool,
 }
 
-/// A stream that remembers its last byte.
+/// A stream that turns its line ends into newlines, and remembers its last byte.
 struct Tail<R> {
     stream: R,
+    line_end: u8,
     last: Option<u8>,
 }
 
@@ -51,8 +53,12 @@ impl Header {
     /// Returns the first of the rows that most resemble a header, or else a first row with at least three cells.
     pub(crate) fn find(sample: &[u8], columns: &Columns) -> Option<Header> {
         let mut best: Option<Header> = None;
+        // Spreadsheets on a Mac can end each line with a carriage return alone.
+        let line_end = if sample.contains(&b'\r') && !sample.contains(&b'\n') { b'\r' } else { b'\n' };
         for delimiter in DELIMITERS {
-            let records = reader(sample, delimiter).into_byte_records().map_while(Result::ok);
+            let records = reader(Tail { stream: sample, line_end, last: None }, delimiter)
+                .into_byte_records()
+                .map_while(Result::ok);
             for (rows_above, record) in records.take(TITLE_ROWS_MAX).enumerate() {
                 let names: Vec<&str> =
                     record.iter().filter_map(|cell| str::from_utf8(cell).ok()).map(name).collect();
@@ -64,7 +70,7 @@ impl Header {
                 };
                 if names.len() >= 3 && is_better {
                     let names_function = is_known(&Role::Op);
-                    best = Some(Header { delimiter, rows_above, known_columns, names_function });
+                    best = Some(Header { delimiter, line_end, rows_above, known_columns, names_function });
                 }
             }
         }
@@ -89,7 +95,8 @@ pub(super) fn read(
     schema: &Schema,
     sheet: &mut Sheet,
 ) -> Result<(), ParseError> {
-    let mut reader = reader(Tail { stream, last: None }.chain(END), header.delimiter);
+    let mut reader =
+        reader(Tail { stream, line_end: header.line_end, last: None }.chain(END), header.delimiter);
     let mut record = ByteRecord::new();
     let mut place = Place::START;
     for _ in 0..=header.rows_above {
@@ -194,6 +201,11 @@ impl Layout {
 impl<R: Read> Read for Tail<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.stream.read(buffer)?;
+        if self.line_end != b'\n' {
+            for byte in buffer[..count].iter_mut().filter(|byte| **byte == self.line_end) {
+                *byte = b'\n';
+            }
+        }
         self.last = buffer[..count].last().copied().or(self.last);
         Ok(count)
     }

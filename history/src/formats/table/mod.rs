@@ -2,7 +2,7 @@
 //! Porcupine's `Operation` as Go writes it.
 //!
 //! Reading has three steps. [`csv`], [`json`] or [`document`] fills a [`Sheet`] with cells that have no meaning yet.
-//! [`propose`] arrives at a [`Mapping`] of its columns and words, or at the doubts that prevent one. [`operation`] then
+//! [`propose`] arrives at a [`mapping`] of its columns and words, or at the doubts that prevent one. [`operation`] then
 //! applies the mapping. Rows come in any order, so all are held in memory. [`Table`] presents them as Jepsen's invocations
 //! and completions, in the order of their times.
 
@@ -23,20 +23,20 @@ mod words;
 use std::io::Read;
 use std::ops::Range;
 use std::path::Path;
+use std::rc::Rc;
 
 pub(crate) use audience::Audience;
 pub(crate) use schema::Schema;
 
 use self::clients::Clients;
-use self::mapping::Mapping;
-use self::operation::{Decoder, Operation};
+use self::operation::{Decoder, Operation, Seen};
 use self::propose::{Proposal, propose};
 use self::sheet::Sheet;
 use super::Form;
 use super::doubt::Doubts;
 use super::error::{FormatError, ParseError, Place};
 use super::jepsen::Lines;
-use super::jepsen::line::{Kind, Line};
+use super::jepsen::line::Line;
 use super::legend::Legend;
 use super::order::{self, DistantTimes, Moment};
 use crate::history::Instants;
@@ -47,7 +47,8 @@ pub(super) struct Table {
     operations: Vec<Operation>,
     /// The invocation of operation `n` has the position `2n`, and its completion `2n + 1`.
     moments: std::vec::IntoIter<Moment>,
-    functions: Vec<Form>,
+    /// The files that were read together share it. A table without rows has none.
+    decoder: Option<Rc<Decoder>>,
     processes: Vec<Form>,
     clients: Vec<Form>,
     legend: Option<Legend>,
@@ -75,13 +76,16 @@ impl Table {
     ) -> Result<Reading, FormatError> {
         let mut sheet = Sheet::default();
         let mut parts = Vec::new();
+        let mut first_schema = None;
         for file in files {
             let File { path, stream, schema } = file?;
             let start = sheet.places.len();
             schema.fill(stream, &mut sheet).map_err(|error| error.in_file(path))?;
-            parts.push((path, schema, start..sheet.places.len()));
+            parts.push((path, start..sheet.places.len()));
+            first_schema.get_or_insert(schema);
         }
-        let (path, schema, _) = parts.first().expect("a file");
+        let schema = &first_schema.expect("a file");
+        let (path, _) = parts[0];
         if let Some(detail) = schema.missing_array(&sheet) {
             return Err(ParseError::at(Place::START, detail, schema::HINT).in_file(path));
         } else if sheet.places.is_empty() {
@@ -96,12 +100,13 @@ impl Table {
         }
         let mapping =
             mapping.map_err(|detail| ParseError::at(Place::START, detail, schema::HINT).in_file(path))?;
+        let statement = statement::describe(&mapping, &sheet, schema);
+        let decoder = Rc::new(Decoder { sheet, mapping, schema: schema.clone() });
         let mut tables = Vec::new();
-        for (path, schema, rows) in &parts {
-            let table = Table::of(&sheet, &mapping, schema, rows.clone(), false);
-            tables.push(table.map_err(|error| error.in_file(path))?);
+        for (path, rows) in &parts {
+            tables.push(Table::of(&decoder, rows.clone(), false).map_err(|error| error.in_file(path))?);
         }
-        Ok(Reading { tables, statement: statement::describe(&mapping, &sheet, schema) })
+        Ok(Reading { tables, statement })
     }
 
     /// Reads the start of a file, up to the first row that is cut off or damaged, and notes in `schema` what it shows.
@@ -129,20 +134,17 @@ impl Table {
         {
             schema.initial.get_or_insert(Form::Int(0));
         }
-        Table::of(&sheet, &mapping, schema, sheet.rows(), true).unwrap_or_default()
+        let rows = sheet.rows();
+        Table::of(&Rc::new(Decoder { sheet, mapping, schema: schema.clone() }), rows, true)
+            .unwrap_or_default()
     }
 
-    fn of(
-        sheet: &Sheet,
-        mapping: &Mapping,
-        schema: &Schema,
-        rows: Range<usize>,
-        is_sample: bool,
-    ) -> Result<Table, ParseError> {
-        let mut decoder = Decoder::new(sheet, mapping, schema);
+    fn of(decoder: &Rc<Decoder>, rows: Range<usize>, is_sample: bool) -> Result<Table, ParseError> {
+        let Decoder { sheet, mapping, schema } = &**decoder;
+        let mut seen = Seen::default();
         let mut operations = Vec::with_capacity(rows.len());
         for row in rows {
-            match decoder.decode(row) {
+            match decoder.decode(row, &mut seen) {
                 Ok(operation) => operations.extend(operation),
                 Err(_) if is_sample => break,
                 Err(detail) => return Err(ParseError::invalid(sheet.places[row], detail)),
@@ -151,27 +153,27 @@ impl Table {
         clients::sort(&mut operations, schema);
         // In one of several files, a lone client 0 is simply the first.
         let is_porcupine = sheet.columns[mapping.op].parent.is_some() && sheet.file_starts.len() == 1;
-        let clients = Clients::assign(&mut operations, &decoder.clients.forms, schema, is_porcupine);
+        let clients = Clients::assign(&mut operations, &seen.clients.forms, schema, is_porcupine);
         let mut moments = moments(&operations);
         if let Err(distant) = order::sort(&mut moments)
             && !is_sample
         {
-            let place = operations[distant.last.position / 2].place;
+            let place = sheet.places[operations[distant.last.position / 2].row];
             return Err(ParseError::at(place, distant.describe(), DistantTimes::HINT));
         }
         Ok(Table {
             operations,
             moments: moments.into_iter(),
-            functions: mapping.functions.iter().map(|function| function.name.clone()).collect(),
+            decoder: Some(Rc::clone(decoder)),
             legend: Some(Legend::of_table(
-                decoder.times,
+                seen.times,
                 &clients.processes,
                 &clients.owners,
-                &decoder.clients.forms,
+                &seen.clients.forms,
             )),
             instants: clients.instants,
             processes: clients.processes,
-            clients: decoder.clients.forms,
+            clients: seen.clients.forms,
             warnings: Vec::from_iter(clients.warning),
         })
     }
@@ -179,30 +181,13 @@ impl Table {
 
 impl Lines for Table {
     fn read(&mut self, line: &mut Line) -> Result<bool, ParseError> {
-        let Some(moment) = self.moments.next() else { return Ok(false) };
-        let operation = &mut self.operations[moment.position / 2];
-        line.place = operation.place;
+        let (Some(moment), Some(decoder)) = (self.moments.next(), &self.decoder) else { return Ok(false) };
+        let operation = &self.operations[moment.position / 2];
         line.process = self.processes[operation.client as usize].clone();
-        line.f = self.functions[operation.function as usize].clone();
         line.time_ns = Some(moment.time_ns);
-        line.index = None;
-        line.others.clear();
-        if moment.is_invocation {
-            line.kind = Kind::Invoke;
-            line.value = Some(operation.argument.clone());
-            let fields = operation.fields.iter().filter(|(name, _)| name != "error" && name != "result");
-            line.others.extend(fields.cloned());
-        } else {
-            let argument = std::mem::take(&mut operation.argument);
-            line.kind = operation.kind;
-            line.value = Some(operation.result.take().unwrap_or(argument));
-            line.others.append(&mut std::mem::take(&mut operation.fields));
-        }
-        if !operation.key.is_nil() {
-            let key =
-                if moment.is_invocation { operation.key.clone() } else { std::mem::take(&mut operation.key) };
-            line.others.push(("key".to_owned(), key));
-        }
+        decoder
+            .fill(operation, moment.is_invocation, line)
+            .map_err(|detail| ParseError::invalid(line.place, detail))?;
         Ok(true)
     }
 

@@ -8,25 +8,19 @@ use super::sheet::Sheet;
 use super::{Audience, Schema, csv, words};
 use crate::formats::columns::Meaning;
 use crate::formats::edn::parser::Syntax;
-use crate::formats::error::Place;
-use crate::formats::jepsen::line::{Function, Kind};
+use crate::formats::jepsen::line::{Function, Kind, Line};
 use crate::formats::{Form, WrittenTimes};
 
+/// What decides the order of an operation. Its values stay in the sheet until its lines are read, which saves memory.
 pub(super) struct Operation {
-    pub(super) place: Place,
+    pub(super) row: usize,
     pub(super) call_ns: u64,
     /// The call time, if the row has no return time.
     pub(super) return_ns: u64,
     /// The number of its client, and later that of its process.
     pub(super) client: u32,
-    pub(super) function: u32,
     pub(super) kind: Kind,
-    pub(super) key: Form,
-    pub(super) argument: Form,
-    /// `None` if the completion repeats the argument, as Jepsen's do.
-    pub(super) result: Option<Form>,
-    /// The error and the extra fields.
-    pub(super) fields: Vec<(String, Form)>,
+    meaning: Meaning,
 }
 
 /// Numbers the different values of a column.
@@ -36,10 +30,16 @@ pub(super) struct Numbering {
     pub(super) forms: Vec<Form>,
 }
 
-pub(super) struct Decoder<'a> {
-    sheet: &'a Sheet,
-    mapping: &'a Mapping,
-    schema: &'a Schema,
+/// A sheet with its mapping.
+pub(super) struct Decoder {
+    pub(super) sheet: Sheet,
+    pub(super) mapping: Mapping,
+    pub(super) schema: Schema,
+}
+
+/// The clients and the times of the rows that have been decoded.
+#[derive(Default)]
+pub(super) struct Seen {
     pub(super) clients: Numbering,
     pub(super) times: WrittenTimes,
 }
@@ -54,34 +54,57 @@ impl Numbering {
     }
 }
 
-impl<'a> Decoder<'a> {
-    pub(super) fn new(sheet: &'a Sheet, mapping: &'a Mapping, schema: &'a Schema) -> Decoder<'a> {
-        Decoder { sheet, mapping, schema, clients: Numbering::default(), times: WrittenTimes::default() }
-    }
-
+impl Decoder {
     /// Returns `None` for a row that can neither change nor observe anything.
-    pub(super) fn decode(&mut self, row: usize) -> Result<Option<Operation>, String> {
-        if self.sheet.is_torn(row) {
-            return Ok(self.decode_torn(row));
+    pub(super) fn decode(&self, row: usize, seen: &mut Seen) -> Result<Option<Operation>, String> {
+        let function = self.function(row);
+        if !self.sheet.is_torn(row) {
+            return self.decode_as(row, self.outcome(function, row), seen);
         }
-        self.decode_as(row, None)
-    }
-
-    /// A torn row has an unknown outcome, or is left out if even its call is incomplete.
-    fn decode_torn(&mut self, row: usize) -> Option<Operation> {
-        let function = &self.mapping.functions[self.mapping.function_of(self.sheet, row)];
+        // A torn row has an unknown outcome, or is left out if even its call is incomplete.
         let mut needed = function.argument.columns().into_iter().chain(self.mapping.key);
         if function.effect == Effect::Observes || needed.any(|at| self.sheet.columns[at].number(row) == 0) {
-            return None;
+            return Ok(None);
         }
-        self.decode_as(row, Some(Meaning::Unknown)).ok().flatten()
+        Ok(self.decode_as(row, Meaning::Unknown, seen).ok().flatten())
+    }
+
+    /// Overwrites all of `line` but its process and its time.
+    #[inline]
+    pub(super) fn fill(
+        &self,
+        operation: &Operation,
+        is_invocation: bool,
+        line: &mut Line,
+    ) -> Result<(), String> {
+        let row = operation.row;
+        let function = self.function(row);
+        line.place = self.sheet.places[row];
+        line.f = function.name.clone();
+        line.index = None;
+        line.kind = if is_invocation { Kind::Invoke } else { operation.kind };
+        let result =
+            if line.kind == Kind::Ok { self.result(function, operation.meaning, row)? } else { None };
+        // A completion without a result repeats the argument, as Jepsen's do.
+        line.value = Some(result.map_or_else(|| self.argument(function, row), Ok)?);
+        line.others.clear();
+        self.add_fields(function, row, line);
+        Ok(())
+    }
+
+    fn function(&self, row: usize) -> &FunctionMapping {
+        &self.mapping.functions[self.mapping.function_of(&self.sheet, row)]
     }
 
     #[inline]
-    fn decode_as(&mut self, row: usize, outcome: Option<Meaning>) -> Result<Option<Operation>, String> {
-        let Decoder { sheet, mapping, .. } = *self;
-        let number = mapping.function_of(sheet, row);
-        let function = &mapping.functions[number];
+    fn decode_as(
+        &self,
+        row: usize,
+        mut meaning: Meaning,
+        seen: &mut Seen,
+    ) -> Result<Option<Operation>, String> {
+        let Decoder { sheet, mapping, .. } = self;
+        let function = self.function(row);
         if function.is_skipped {
             // A row with neither a function nor a time is a note, such as the settings of the test.
             let has_time = !words::is_blank(sheet.columns[mapping.clock.call.column].cell(row));
@@ -91,36 +114,29 @@ impl<'a> Decoder<'a> {
             return Ok(None);
         }
         let times = mapping.clock.times(sheet, row)?;
-        self.times.note(times.call_ns, times.call_style);
-        if let Some(return_ns) = times.return_ns {
-            self.times.note(return_ns, times.return_style);
+        seen.times.note(times.call_ns, times.call_style);
+        match times.return_ns {
+            Some(return_ns) => seen.times.note(return_ns, times.return_style),
+            None if meaning != Meaning::Fail => meaning = Meaning::Unknown,
+            None => {}
         }
-        let argument = self.argument(function, row)?;
-        if function.function == Function::Append && function.effect == Effect::Updates && argument.is_nil() {
+        let is_append = function.function == Function::Append && function.effect == Effect::Updates;
+        if is_append && self.argument(function, row)?.is_nil() {
             return Ok(None);
         }
-        let mut meaning = outcome.unwrap_or_else(|| self.outcome(function, row));
-        if times.return_ns.is_none() && meaning != Meaning::Fail {
-            meaning = Meaning::Unknown;
-        }
-        let (kind, result) = self.completion(function, meaning, &argument, row);
         let client = mapping.client.map_or(Form::Nil, |at| unquoted(self.name(at, row)));
         Ok(Some(Operation {
-            place: sheet.places[row],
+            row,
             call_ns: times.call_ns,
             return_ns: times.return_ns.unwrap_or(times.call_ns),
-            client: self.clients.number(if words::is_blank(&client) { Form::Nil } else { client }),
-            function: u32::try_from(number).expect("few functions"),
-            kind,
-            key: mapping.key.map_or(Form::Nil, |at| self.name(at, row)),
-            argument,
-            result,
-            fields: self.fields(function, kind, row),
+            client: seen.clients.number(if words::is_blank(&client) { Form::Nil } else { client }),
+            kind: self.kind(function, meaning, row),
+            meaning,
         }))
     }
 
     fn outcome(&self, function: &FunctionMapping, row: usize) -> Meaning {
-        let meaning = self.mapping.outcomes.of(self.sheet, function, row);
+        let meaning = self.mapping.outcomes.of(&self.sheet, function, row);
         let Some(at) = function.result.value() else { return meaning };
         let column = &self.sheet.columns[at];
         // An update may return what it wrote, whatever that says.
@@ -136,45 +152,52 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Returns the kind of the completion, and its result unless that repeats the argument.
-    fn completion(
+    fn kind(&self, function: &FunctionMapping, meaning: Meaning, row: usize) -> Kind {
+        let removes = matches!(function.function, Function::Delete | Function::Remove);
+        match (function.effect, meaning) {
+            (_, Meaning::Fail) | (Effect::Updates, Meaning::Mismatch) => Kind::Fail,
+            (_, Meaning::Unknown) | (Effect::Observes, Meaning::Mismatch) => Kind::Info,
+            (Effect::Updates, Meaning::Absent) if !removes => Kind::Info,
+            (Effect::Conditional, Meaning::Ok) if function.result == Source::None && self.is_unfound(row) => {
+                Kind::Info
+            }
+            _ => Kind::Ok,
+        }
+    }
+
+    /// Returns the result of an operation that has completed, if the model needs one.
+    fn result(
         &self,
         function: &FunctionMapping,
         meaning: Meaning,
-        argument: &Form,
         row: usize,
-    ) -> (Kind, Option<Form>) {
-        let found = self.mapping.outcomes.found.as_ref().and_then(|found| found.of(self.sheet, row));
+    ) -> Result<Option<Form>, String> {
         let is_own = self.schema.audience == Audience::Own;
-        let removes = matches!(function.function, Function::Delete | Function::Remove);
-        let result = match (function.effect, meaning) {
-            (_, Meaning::Fail) | (Effect::Updates, Meaning::Mismatch) => return (Kind::Fail, None),
-            (_, Meaning::Unknown) | (Effect::Observes, Meaning::Mismatch) => return (Kind::Info, None),
-            (Effect::Updates, Meaning::Absent) if !removes => return (Kind::Info, None),
+        let stated = || self.gather(&function.result, row);
+        Ok(match (function.effect, meaning) {
             (Effect::Updates, _) => None,
             (Effect::Observes | Effect::Opaque, Meaning::Absent) => Some(Form::Nil),
-            (Effect::Observes, Meaning::Ok) if found == Some(false) && !is_own => Some(Form::Nil),
-            (Effect::Observes, Meaning::Ok) => Some(self.gather(&function.result, row)),
-            (Effect::Conditional | Effect::Opaque, Meaning::Mismatch)
-            | (Effect::Conditional, Meaning::Absent) => Some(Form::Bool(false)),
-            (Effect::Conditional, Meaning::Ok) if function.returns_previous => {
-                let previous = self.gather(&function.result, row);
-                Some(Form::Bool(argument.pair().is_some_and(|(expected, _)| *expected == previous)))
+            (Effect::Observes, _) if self.is_unfound(row) && !is_own => Some(Form::Nil),
+            (Effect::Observes, _) => Some(stated()),
+            (_, Meaning::Mismatch | Meaning::Absent) => Some(Form::Bool(false)),
+            (Effect::Conditional, _) if function.returns_previous => {
+                let argument = self.argument(function, row)?;
+                Some(Form::Bool(argument.pair().is_some_and(|(expected, _)| *expected == stated())))
             }
-            (Effect::Conditional, Meaning::Ok) if found == Some(false) && function.result == Source::None => {
-                return (Kind::Info, None);
+            (Effect::Conditional, _) if function.function == Function::Acquire => {
+                Some(stated()).filter(|token| token.integer().is_some())
             }
-            (Effect::Conditional, Meaning::Ok) if function.function == Function::Acquire => {
-                Some(self.gather(&function.result, row)).filter(|token| token.integer().is_some())
-            }
-            (Effect::Conditional, Meaning::Ok) => None,
-            (Effect::Opaque, Meaning::Ok) if function.result == Source::None && !is_own => None,
-            (Effect::Opaque, Meaning::Ok) => match self.gather(&function.result, row) {
+            (Effect::Conditional, _) => None,
+            (Effect::Opaque, _) if function.result == Source::None && !is_own => None,
+            (Effect::Opaque, _) => match stated() {
                 Form::Nil if function.function == Function::Txn && !is_own => None,
                 result => Some(result),
             },
-        };
-        (Kind::Ok, result)
+        })
+    }
+
+    fn is_unfound(&self, row: usize) -> bool {
+        self.mapping.outcomes.found.as_ref().is_some_and(|found| found.of(&self.sheet, row) == Some(false))
     }
 
     fn argument(&self, function: &FunctionMapping, row: usize) -> Result<Form, String> {
@@ -278,29 +301,31 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Returns the error and the further fields, under names that the fields of an event do not have.
-    fn fields(&self, function: &FunctionMapping, kind: Kind, row: usize) -> Vec<(String, Form)> {
-        let mut fields = Vec::new();
+    /// Adds the key, the error and the further fields, under names that the fields of an event do not have.
+    fn add_fields(&self, function: &FunctionMapping, row: usize, line: &mut Line) {
+        let fields = &mut line.others;
+        if let Some(key) = self.mapping.key.map(|at| self.name(at, row)).filter(|key| !key.is_nil()) {
+            fields.push(("key".to_owned(), key));
+        }
         for &at in &function.extras {
             if !words::is_blank(self.sheet.columns[at].cell(row)) {
                 fields.push((field_name(&self.sheet.columns[at].field), self.name(at, row)));
             }
         }
         let outcomes = &self.mapping.outcomes;
-        if kind != Kind::Ok {
+        if matches!(line.kind, Kind::Fail | Kind::Info) {
             let stated = outcomes.error.iter().chain(&outcomes.status).map(|words| words.column);
             let mut reasons = stated.chain(function.result.value()).map(|at| self.name(at, row));
             if let Some(reason) = reasons.find(|reason| !words::is_zero(reason)) {
                 fields.push(("error".to_owned(), reason));
             }
-        } else if function.effect == Effect::Updates {
+        } else if line.kind == Kind::Ok && function.effect == Effect::Updates {
             // It may be the old value or a revision, and must not pass for the value that was written.
             let result = self.gather(&function.result, row);
             if !words::is_zero(&result) && words::listed(&result).is_none() {
                 fields.push(("result".to_owned(), result));
             }
         }
-        fields
     }
 }
 

@@ -12,7 +12,7 @@ use crate::formats::{Columns, Form};
 /// The last words of the names of columns that cannot matter to a verdict.
 const HARMLESS: &str = "node server host replica peer leader endpoint address addr port url region zone by latency \
     duration elapsed rtt took time timestamp ts date clock at attempt attempts retry retries tries trace span note \
-    notes comment description label term index idx seq seqno sequence line row \
+    notes remark remarks comment description label term index idx seq seqno sequence line row \
     phase final size bytes";
 
 /// These matter only while no column is known as the client.

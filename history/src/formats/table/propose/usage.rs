@@ -1,5 +1,6 @@
 //! Counts which functions fill which columns.
 
+use crate::formats::Form;
 use crate::formats::table::sheet::Sheet;
 use crate::formats::table::words;
 
@@ -31,9 +32,15 @@ impl Usage {
         let mut cells = Vec::new();
         for column in &sheet.columns {
             let mut counts = vec![Cells::default(); functions + 1];
-            for (cell, function) in column.cells().zip(&row_functions) {
-                counts[*function].filled += usize::from(!words::is_blank(cell));
-                counts[*function].set += usize::from(!words::is_zero(cell));
+            let of_value = |cell: &Form| {
+                let is_filled = !words::is_blank(cell);
+                [is_filled, is_filled && !words::is_zero(cell)]
+            };
+            let of_values = Vec::from_iter(column.values.iter().map(of_value));
+            for (row, function) in row_functions.iter().enumerate() {
+                let [is_filled, is_set] = of_values[column.number(row)];
+                counts[*function].filled += usize::from(is_filled);
+                counts[*function].set += usize::from(is_set);
             }
             cells.push(counts);
         }
