@@ -223,10 +223,11 @@ impl Input {
     pub(crate) fn read_for(&mut self, model: &ModelKind) -> Result<(), FormatError> {
         self.audience = Audience::of(model);
         // The first file may have only reads, which do not show that the puts expect versions.
-        for path in self.other_files.iter().filter(|_| model.is_key_value() && !self.is_untyped) {
-            let part = Input { columns: self.columns.clone(), ..Input::new(path, self.format) };
-            self.has_versioned_part |=
-                part.open().is_ok_and(|it| it.schema.is_some() && it.layout.is_versioned());
+        if model.is_key_value() && !self.is_untyped {
+            self.has_versioned_part = self.other_files.iter().any(|path| {
+                let part = Input { columns: self.columns.clone(), ..Input::new(path, self.format) };
+                part.open().is_ok_and(|detected| detected.schema.is_some() && detected.layout.is_versioned())
+            });
         }
         if self.initial.is_none() && !self.is_untyped && !model.has_rules() {
             self.initial = self.open()?.schema.and_then(|schema| schema.initial).map(|form| form.to_string());

@@ -188,7 +188,7 @@ fn scan(
         let mut part = None;
         if let Place::InFile { file, line } = matcher.line.place {
             part = parts.get(file - 1);
-            number = part.is_some_and(|part| part.has_lines).then_some(line as u64);
+            number = if part.is_some_and(|part| part.has_lines) { Some(line as u64) } else { None };
         }
         let step = matcher.step().map_err(|error| error.in_file(&input.file()))?;
         let (Step::Invoke(op) | Step::Complete(op, _)) = &step else { continue };

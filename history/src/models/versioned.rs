@@ -51,7 +51,7 @@ impl Versioned {
             if self.is_exact || is_fresh { self.version == expected } else { self.version <= expected };
         if is_refused {
             let must_match = may_match && (self.is_exact || is_fresh);
-            return (!must_match).then(|| self.clone());
+            return if must_match { None } else { Some(self.clone()) };
         } else if !may_match && !(is_absent && expected == 0) {
             return None;
         }

@@ -117,6 +117,7 @@ fn a_word_without_a_meaning_is_a_doubt() {
         "put",
     );
     assert_doubt(&csv("op,value", "store,a; fetch,a; fetch,@"), "op.put=store,op.get=fetch", "a", "b");
+    file(&csv("op,value", "push,a; pop,a")).is_refused("--model queue");
     check_both(&csv("op,value", "put,a; kill,n1; get,@"), "a", "n1", |files| files.columns("op.skip=kill"));
 }
 

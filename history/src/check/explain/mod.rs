@@ -56,8 +56,10 @@ pub(crate) fn scan(
     let has_appends = operations.iter().any(|operation| matches!(operation.call, Call::Append(_)));
     results_until_deadline(operations, limits).take(results).find_map(|culprit| {
         classify(operations, culprit, notation).or_else(|| {
-            let (kind, sentence, others) =
-                has_appends.then(|| append::uncomposable(operations, culprit, notation))??;
+            if !has_appends {
+                return None;
+            }
+            let (kind, sentence, others) = append::uncomposable(operations, culprit, notation)?;
             Some(anomaly(kind, sentence, culprit, &others))
         })
     })

@@ -114,7 +114,10 @@ impl Graph {
     pub fn add_process_order(&mut self, txns: &Transactions) {
         let mut sessions: FxHashMap<Atom, Session> = FxHashMap::default();
         for (txn, header) in (0..).zip(&txns.headers) {
-            let Some(process) = header.process.filter(|_| header.status != Status::Aborted) else { continue };
+            let process = match header.process {
+                Some(process) if header.status != Status::Aborted => process,
+                _ => continue,
+            };
             let session = sessions.entry(process).or_default();
             if !session.latest.first().is_some_and(|&latest| txns.are_unordered(latest, txn)) {
                 self.close(session, txns);

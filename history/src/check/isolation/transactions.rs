@@ -121,7 +121,9 @@ impl Transactions {
     /// Makes reports show a process as the client that it stands for.
     pub(crate) fn name_process(&mut self, process: Atom, client: &ClientName) {
         let is_named = client.name.is_some() || client.file.is_some();
-        self.process_names.entry(process).or_insert_with(|| is_named.then(|| client.label()));
+        self.process_names
+            .entry(process)
+            .or_insert_with(|| if is_named { Some(client.label()) } else { None });
     }
 
     /// Starts a transaction. Adding a read or a write before the first one panics.

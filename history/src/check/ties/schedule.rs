@@ -263,7 +263,7 @@ impl<'a> Schedule<'a> {
     fn time_run(&self, run: &Run, tick: &Tick, members: &mut [usize], slots: &Slots, timings: &mut [Timing]) {
         let spans = &self.ties.spans;
         // The slot of a member that ends in a later tick belongs to that one.
-        let slot_of = |at: usize| slots[at].filter(|_| spans[at].succeeds_at(run.time_ns));
+        let slot_of = |at: usize| if spans[at].succeeds_at(run.time_ns) { slots[at] } else { None };
         if run.has_unordered {
             members.sort_by_key(|&at| (spans[at].called_ns, !spans[at].is_instant(), slot_of(at)));
         }

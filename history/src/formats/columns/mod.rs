@@ -76,7 +76,7 @@ impl Columns {
     /// Returns how well a name suits a role, if at all. Less is better.
     pub(super) fn rank(&self, role: Role, name: &str) -> Option<usize> {
         if let Some(given) = self.given(role) {
-            return name.eq_ignore_ascii_case(given).then_some(0);
+            return if name.eq_ignore_ascii_case(given) { Some(0) } else { None };
         }
         if self.names().any(|(_, given)| name.eq_ignore_ascii_case(given)) {
             return None;

@@ -186,6 +186,16 @@ pub(super) fn function(word: &str, audience: Audience) -> Option<&'static str> {
     }
 }
 
+/// Returns the model to which a function clearly belongs, if only that knows it by this name.
+pub(super) fn model_of(word: &str) -> Option<&'static str> {
+    match simplified(word).as_str() {
+        "push" | "pop" | "offer" | "produce" | "consume" => Some("queue"),
+        "inc" | "incr" | "increment" => Some("counter"),
+        "lock" | "unlock" => Some("mutex"),
+        _ => None,
+    }
+}
+
 /// Whether the only field of an object names a function or its reply, as `Put` and `ReadOk` do.
 pub(super) fn is_variant(field: &str) -> bool {
     field.starts_with(char::is_uppercase) && function(field.trim_suffix("Ok"), Audience::Others).is_some()

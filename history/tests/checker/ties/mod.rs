@@ -300,7 +300,7 @@ impl Model for OwnQueue {
     fn step(&self, argument: &Option<u64>, expected: Option<&Vec<u64>>) -> Option<OwnQueue> {
         let mut state = self.0.clone();
         let result = Object::Queue.apply(&mut state, *argument);
-        expected.is_none_or(|expected| *expected == result).then_some(OwnQueue(state))
+        if expected.is_none_or(|expected| *expected == result) { Some(OwnQueue(state)) } else { None }
     }
 }
 
@@ -311,7 +311,11 @@ fn check_own_queue(rows: &[Row], instants: Instants) -> Verdict {
     let mut trace = Vec::new();
     for Row { client, start, end, argument, result, is_acknowledged } in rows {
         spans.push(Span { object: 0, client, called_ns: start, ended_ns: Some(end), is_acknowledged });
-        trace.push(Entry { op: argument, called: start, returned: is_acknowledged.then_some((end, result)) });
+        trace.push(Entry {
+            op: argument,
+            called: start,
+            returned: if is_acknowledged { Some((end, result)) } else { None },
+        });
     }
     let deadline = Instant::now() + Duration::from_secs(60);
     let limits = Limits { steps: u64::MAX, deadline, memory_bytes: 1 << 30, stop: &AtomicBool::new(false) };

@@ -31,8 +31,9 @@ fn a_drawn_table_gets_the_verdict_of_brute_force() {
         let style = Style::draw(rng, model, keys > 1);
         let texts = style.save(rng, &rows);
         let mut files = Files::of(&texts).model(model.flag());
-        if let Some(columns) = style.columns() {
-            files = files.columns(columns);
+        // No proposal takes an unusual column for a version.
+        if model == Model::Versions {
+            files = files.columns("version.get=seen_version");
         }
         let assumptions = files.settle();
         let verdict = if is_valid { Verdict::Valid } else { Verdict::Invalid };

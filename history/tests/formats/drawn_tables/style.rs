@@ -62,11 +62,6 @@ impl Style {
         }
     }
 
-    /// Returns the flag for what no proposal can know.
-    pub fn columns(&self) -> Option<&'static str> {
-        (self.model == Model::Versions).then_some("version.get=seen_version")
-    }
-
     /// Returns the texts of one file, or of one for each client.
     pub fn save(&self, rng: &mut Pcg64, rows: &[Row]) -> Vec<String> {
         let mut rows = rows.to_vec();

@@ -92,7 +92,11 @@ pub(super) fn name(
         {
             let question =
                 format!("{}: the function {} has no known meaning", line(names.sheet, *row), quoted(word));
-            if audience.has_plain_values() {
+            if audience == Audience::Keys
+                && let Some(model) = words::model_of(word)
+            {
+                return Err(Halt::Error(format!("{question} for keys; it needs `--model {model}`")));
+            } else if audience.has_plain_values() {
                 let function = likeliest(names, words, called, clock, number).to_owned();
                 let others = audience.functions().iter().chain(&[SKIP]).filter(|other| **other != function);
                 let others = Vec::from_iter(others.map(|other| format!("op.{other}"))).join(", ");
@@ -102,11 +106,13 @@ pub(super) fn name(
                 return Err(Halt::Error(format!("{question}; name it, as in `--columns op.read={word}`")));
             }
         }
+        let name = match usual {
+            Some(usual) if audience != Audience::Own => usual,
+            _ => Form::Text(written.to_owned()),
+        };
         functions.push(FunctionMapping {
             word: word.clone(),
-            name: usual
-                .filter(|_| audience != Audience::Own)
-                .unwrap_or_else(|| Form::Text(written.to_owned())),
+            name,
             function,
             effect: audience.effect(function),
             is_skipped: word.is_empty() || declared == Some(SKIP),
@@ -167,7 +173,7 @@ fn porcupines_name(
         _ => return None,
     };
     let is_declared = |declaration: &Declaration| matches!(declaration, Declaration::Function { function, .. } if function == name);
-    (!names.given().declarations.iter().any(is_declared)).then_some(name)
+    if names.given().declarations.iter().any(is_declared) { None } else { Some(name) }
 }
 
 /// Returns the function of the model that the rows of a word most resemble.

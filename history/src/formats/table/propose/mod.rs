@@ -99,7 +99,7 @@ fn attempt(sheet: &Sheet, schema: &Schema) -> Step<Mapping> {
     let answered = Usage::of(sheet, words.count(), |row| {
         let function = &functions[words.of_row(row)];
         let has_succeeded = outcomes.of(sheet, function, row) == Meaning::Ok && !sheet.is_torn(row);
-        (has_succeeded && !function.is_skipped).then(|| words.of_row(row))
+        if has_succeeded && !function.is_skipped { Some(words.of_row(row)) } else { None }
     });
 
     let function_numbers = words.into_numbers();

@@ -155,7 +155,7 @@ impl<'a> Names<'a> {
         let called = (0..self.sheet.columns.len()).filter(|at| self.is_called(*at, name));
         let at = called.min_by_key(|at| !suits_side(role, self.column(*at).side))?;
         let column = self.column(at);
-        (column.is_struct != Some(true) || column.cells().any(|cell| !cell.is_nil())).then_some(at)
+        if column.is_struct == Some(true) && column.cells().all(Form::is_nil) { None } else { Some(at) }
     }
 }
 

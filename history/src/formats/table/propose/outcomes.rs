@@ -19,6 +19,7 @@ const STEM_BYTES_MIN: usize = 4;
 pub(super) const STATUSES_MAX: usize = 6;
 
 /// The columns that have the names of outcomes.
+#[derive(Clone, Copy)]
 pub(super) struct OutcomeColumns {
     status: Option<usize>,
     error: Option<usize>,
@@ -61,8 +62,8 @@ pub(super) fn translate(
         |at: usize| Flag { column: at, truths: names.column(at).values.iter().map(words::truth).collect() };
     let table = Rows { names, rows, functions };
     let outcomes = Outcomes {
-        status: status.map(|at| table.translate(at, "status", status_meaning)).transpose()?,
-        error: columns.error.map(|at| table.translate(at, "error", error_meaning)).transpose()?,
+        status: status.map(|at| table.translate(at, Role::Status)).transpose()?,
+        error: columns.error.map(|at| table.translate(at, Role::Error)).transpose()?,
         ok: columns.ok.map(flag),
         timeout: columns.timeout.map(flag),
         found: columns.found.map(flag),
@@ -216,12 +217,15 @@ struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    fn translate(self, at: usize, noun: &str, usual: fn(&Form) -> Option<Meaning>) -> Step<Words> {
+    fn translate(self, at: usize, role: Role) -> Step<Words> {
+        let usual = if role == Role::Error { error_meaning } else { status_meaning };
         let column = self.names.column(at);
         let meaning = |cell: &Form| {
             let text = if words::is_blank(cell) { "".into() } else { words::text(cell) };
-            let is_no_error = noun == "error" && text.is_empty();
-            self.names.given().status(&text).filter(|_| !is_no_error).or_else(|| usual(cell))
+            if role == Role::Error && text.is_empty() {
+                return Some(Meaning::Ok);
+            }
+            self.names.given().status(&text).or_else(|| usual(cell))
         };
         let meanings = Vec::from_iter(column.values.iter().map(meaning));
         let mut counts = vec![0_usize; meanings.len()];
@@ -251,6 +255,7 @@ impl Rows<'_> {
             None => Meaning::Unknown,
         };
         let place = line(self.names.sheet, rows[0]);
+        let noun = role.name();
         let question = format!("{place}: the {noun} {} has no known meaning", quoted(&words::text(cell)));
         unknown_word(question, cell, likeliest, "")
     }

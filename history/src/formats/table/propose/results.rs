@@ -43,7 +43,9 @@ pub(super) fn translate(names: &Names<'_>, mapping: &mut Mapping) -> Step<()> {
     }
     let mut all = Vec::new();
     for (number, function) in mapping.functions.iter().enumerate() {
-        find_nulls(names, mapping, number, &is_written, &mut values.absent)?;
+        if names.schema.delimiter().is_some() {
+            find_nulls(names, mapping, number, &is_written, &mut values.absent)?;
+        }
         let Some(at) = function.result.value() else {
             all.push(Meanings::default());
             continue;
@@ -253,8 +255,9 @@ fn written<'a>(sheet: &'a Sheet, mapping: &Mapping) -> FxHashSet<&'a Form> {
     let mut written = FxHashSet::default();
     for row in sheet.rows() {
         let function = &mapping.functions[mapping.function_of(sheet, row)];
-        let Some(at) = function.argument.value().filter(|_| function.effect != Effect::Observes) else {
-            continue;
+        let at = match function.argument.value() {
+            Some(at) if function.effect != Effect::Observes => at,
+            _ => continue,
         };
         match sheet.columns[at].cell(row) {
             Form::Vector(halves) if function.function == Function::Cas => written.extend(halves.last()),
@@ -282,7 +285,7 @@ fn find_nulls(
         columns.extend(function.result.columns());
     }
     let is_null = |cell: &Form| cell.name().is_some_and(words::is_null);
-    for at in columns.into_iter().filter(|_| names.schema.delimiter().is_some()) {
+    for at in columns {
         let column = names.column(at);
         if !column.values.iter().any(is_null) {
             continue;

@@ -162,5 +162,8 @@ fn distance(names: &Names<'_>, earlier: usize, later: usize) -> Option<f64> {
         }
     }
     let total: i128 = lengths.iter().sum();
-    (total > 0).then(|| total as f64 / lengths.len() as f64 / (last - first) as f64)
+    if total == 0 {
+        return None;
+    }
+    Some(total as f64 / lengths.len() as f64 / (last - first) as f64)
 }

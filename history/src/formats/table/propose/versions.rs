@@ -15,17 +15,20 @@ use crate::formats::table::mapping::{Mapping, Source};
 use crate::formats::table::sheet::Side;
 
 pub(super) fn find(names: &Names<'_>, called: &Usage, mapping: &mut Mapping) -> Step<()> {
+    if names.schema.audience != Audience::Keys {
+        return Ok(());
+    }
     let mut columns = Vec::new();
     for (number, function) in mapping.functions.iter().enumerate() {
         let unwanted = if function.function == Function::Write { Side::Output } else { Side::Input };
         let fits = |at: usize| called.fills(number, at) && names.column(at).side != unwanted;
         let takes_version =
             matches!(function.function, Function::Write | Function::Read) && !function.is_skipped;
-        columns.push(names.find(Role::Version, Some(function), fits).filter(|_| takes_version));
+        columns.push(if takes_version { names.find(Role::Version, Some(function), fits) } else { None });
     }
     let is_put = |number: &usize| mapping.functions[*number].function == Function::Write;
     let first = (0..columns.len()).filter(is_put).find_map(|number| Some((number, columns[number]?)));
-    let Some((put, expected)) = first.filter(|_| names.schema.audience == Audience::Keys) else {
+    let Some((put, expected)) = first else {
         return Ok(());
     };
 
@@ -44,7 +47,8 @@ pub(super) fn find(names: &Names<'_>, called: &Usage, mapping: &mut Mapping) -> 
     }
     let count_puts = count_puts(names, mapping, &columns)?;
     for (function, version) in mapping.functions.iter_mut().zip(columns) {
-        let omits_zero = names.schema.delimiter().is_none() && !column.values.contains(&Form::Int(0));
+        let omits_zero =
+            version.is_some() && names.schema.delimiter().is_none() && !column.values.contains(&Form::Int(0));
         match function.function {
             Function::Write => {
                 let value = function.argument.value();
