@@ -112,8 +112,11 @@ fn missing_time(names: &Names<'_>, call: Option<usize>, end: Option<usize>) -> H
         let cause = "its invocations seem to have rows of their own, which only Jepsen's formats allow";
         return Halt::Error(format!("{question}: {cause}"));
     }
-    let candidates =
-        |known: Option<usize>| known.map_or_else(|| Vec::from_iter(names.free(None)), |at| vec![at]);
+    let durations = names.usual(Role::Duration, None);
+    let candidates = |known: Option<usize>| match known {
+        Some(at) => vec![at],
+        None => Vec::from_iter(names.free(None).filter(|at| !durations.contains(at))),
+    };
     let mut best: Option<(f64, usize)> = None;
     for earlier in candidates(call) {
         for later in candidates(end) {
@@ -126,7 +129,7 @@ fn missing_time(names: &Names<'_>, call: Option<usize>, end: Option<usize>) -> H
             }
         }
     }
-    let assumption = match (best, names.usual(Role::Duration, None).first()) {
+    let assumption = match (best, durations.first()) {
         (Some((_, at)), _) => Declaration::column(role, &names.column(at).name),
         (_, Some(at)) if role == Role::Return => Declaration::column(Role::Duration, &names.column(*at).name),
         _ => return Halt::Error(format!("{question}; the file has {}", names.listed())),
