@@ -76,7 +76,7 @@ const GROWTH_BYTES_MAX: u64 = 16 << 20;
 #[test]
 fn a_long_history_needs_no_more_memory_than_a_short_one() {
     // With one thread, the parts and their keys are checked sequentially.
-    rayon::ThreadPoolBuilder::new().num_threads(1).build_global().expect("one core");
+    test_support::check_on_this_thread();
     let events = std::env::var("ORDEAL_EVENTS").map_or(600_000, |text| text.parse().expect("a number"));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| directory.path().join(name);

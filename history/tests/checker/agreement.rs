@@ -123,6 +123,7 @@ fn round(mix: Mix, operations: u64, seeds: std::ops::Range<u64>, (oracle, think_
 
 #[test]
 fn agrees_with_brute_force_up_to_6_operations() {
+    test_support::check_on_this_thread();
     for mix in MIXES {
         for operations in 2..=6 {
             let tally = round(mix, operations, 0..histories() / 30, ALL_ORDERS);
@@ -209,6 +210,7 @@ fn maybe_mutated(config: &Config, seed: u64) -> History {
 
 #[test]
 fn agrees_with_stateright_up_to_10_operations() {
+    test_support::check_on_this_thread();
     for mix in MIXES {
         // Stateright's running time triples with each operation.
         for (operations, seeds) in [(7, 1000..1800), (8, 2000..2400), (10, 3000..3100)] {
@@ -221,6 +223,7 @@ fn agrees_with_stateright_up_to_10_operations() {
 
 #[test]
 fn most_violations_with_unique_values_are_classified() {
+    test_support::check_on_this_thread();
     for mix in [Mix::UniqueWrites, Mix::Words] {
         let tally = round(mix, 9, 5000..5400, STATERIGHT);
         assert!(tally.unclassified * 10 < tally.invalid, "{mix:?}: {tally:?}");

@@ -66,8 +66,8 @@ impl Builder {
     fn core(self, max_len: usize) -> (Certificate, Frontier) {
         let history = History::new(self.operations);
         // In the global pool, the time for the explanation would run out behind the searches of other tests.
-        let pool = rayon::ThreadPoolBuilder::new().build().expect("threads");
-        let report = pool.install(|| check(&history, &Budget::default(), &|_| {}));
+        test_support::check_on_this_thread();
+        let report = check(&history, &Budget::default(), &|_| {});
         assert_eq!(report.verdict, Verdict::Invalid);
         let certificate = report.keys[0].certificate.clone();
         let core = certificate.core(&history).expect("a core");

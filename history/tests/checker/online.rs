@@ -48,6 +48,7 @@ fn is_valid(history: &History) -> bool {
 
 #[test]
 fn a_violation_is_found_at_the_first_return_that_proves_it() {
+    test_support::check_on_this_thread();
     let (mut violations, mut clean) = (0, 0);
     for seed in 0..1500 {
         let crashed_of_ten = u32::try_from(seed % 4).expect("below 4");

@@ -14,6 +14,7 @@ fn configs() -> impl Iterator<Item = (Config, u64)> {
 
 #[test]
 fn a_proof_ends_at_the_culprit_and_a_stale_read_cites_its_write() {
+    test_support::check_on_this_thread();
     let (mut anomalies, mut proofs, mut stale) = (0, 0, 0);
     for (config, seed) in configs() {
         let mut history = valid(&config, seed);

@@ -246,6 +246,7 @@ fn histories() -> u64 {
 
 #[test]
 fn agrees_with_brute_force() {
+    test_support::check_on_this_thread();
     for operations in 2..=7 {
         for has_versions in [false, true] {
             let seeds = 0..histories() / 30;
@@ -259,6 +260,7 @@ fn agrees_with_brute_force() {
 
 #[test]
 fn uncorrupted_histories_are_valid() {
+    test_support::check_on_this_thread();
     for has_versions in [false, true] {
         round(Config { operations: 9, has_versions, corruptions: 0 }, 0..histories() / 60);
     }

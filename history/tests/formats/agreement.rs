@@ -171,6 +171,7 @@ fn porcupine(operations: &[Operation]) -> String {
 
 #[test]
 fn a_random_history_has_one_verdict_in_all_formats() {
+    test_support::check_on_this_thread();
     const ROUNDS: u64 = 200;
     let mut invalid = 0;
     for seed in 0..ROUNDS {

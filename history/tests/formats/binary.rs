@@ -73,6 +73,7 @@ fn read(bytes: &[u8]) -> Result<(Vec<Record>, Vec<String>), FormatError> {
 
 #[test]
 fn a_truncated_file_is_readable_and_appendable() {
+    test_support::check_on_this_thread();
     let (bytes, ends, records) = frames();
     assert_eq!(read(&bytes).expect("a good file"), (records.clone(), Vec::new()));
     for cut in 0..=bytes.len() {

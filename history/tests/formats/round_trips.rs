@@ -197,6 +197,7 @@ proptest! {
         drafts in proptest::collection::vec(draft(), 0..30),
         steps in proptest::collection::vec(prop_oneof![Just(1u64), 1..1_000_000_000u64], 1..8),
     ) {
+        test_support::check_on_this_thread();
         let directory = tempfile::tempdir().expect("a temporary directory");
         let events = events(drafts, &steps);
         let records: Vec<Record> = events.into_iter().map(Record::Event).collect();

@@ -86,6 +86,7 @@ proptest! {
     fn transactions_round_trip_through_jsonl_and_binary(
         all in proptest::collection::vec(call_and_answer(), 0..8),
     ) {
+        test_support::check_on_this_thread();
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| directory.path().join(name);
         let records = records(all);

@@ -6,7 +6,7 @@ use crate::admin::{Outcome, admin_line};
 use crate::args::{Args, SECONDS};
 use crate::crashes::CrashMode;
 use crate::plan::{Plan, SECOND_US};
-use crate::run::{SimResult, check_on_this_thread, simulate};
+use crate::run::{SimResult, simulate};
 use crate::script::{AdminRequest, CrashPoint, Directions, Fault, Line, Script, ScriptAction, Target, calls};
 use crate::script_file;
 use crate::shards::ShardCommand;
@@ -96,7 +96,7 @@ fn every_seed(args: &Args) {
 fn requests_around_an_election(_: &Args) {
     const FAILS_AT_US: u64 = 3 * SECOND_US / 2;
     const DECIDED_WITHIN_US: u64 = 2 * SECOND_US;
-    check_on_this_thread();
+    test_support::check_on_this_thread();
     let (failed, survivor) = (NodeId(1), NodeId(2));
     let target = Target::Nodes(vec![failed]);
     let faults = [
@@ -143,7 +143,7 @@ fn requests_around_an_election(_: &Args) {
 
 /// Three new nodes get a group of their own and half of the shards, while the nodes crash or are cut off in turn.
 fn growth(_: &Args) {
-    check_on_this_thread();
+    test_support::check_on_this_thread();
     let new = vec![NodeId(4), NodeId(5), NodeId(6)];
     for seed in 0..6_u32 {
         let plan = Plan {
@@ -203,7 +203,7 @@ fn determinism(_: &Args) {
 
 /// Finds a failing simulation whose clients read the nearest node's local state.
 fn failing_simulation() -> (Plan, Script, SimResult) {
-    check_on_this_thread();
+    test_support::check_on_this_thread();
     let plans = (0..10).map(|seed| Plan { stale_reads: 1, ..Plan::new(seed, 20) });
     let runs = plans.map(|plan| {
         let script = Script::new(&plan);
@@ -253,7 +253,7 @@ fn script_round_trip(_: &Args) {
 
 /// The tests of `ordeal run --schedule` use the same file.
 fn harness_schedule(_: &Args) {
-    check_on_this_thread();
+    test_support::check_on_this_thread();
     let text = include_str!("../../../tests/schedules/both_worlds.schedule");
     let (plan, script) = script_file::parse(text).expect("a schedule");
     assert_eq!((plan.nodes, plan.clients, plan.seconds), (3, 4, 8));

@@ -79,7 +79,7 @@ fn from_file(args: &Args, path: &str) -> bool {
 
 /// Runs one simulation, and shrinks it if it fails and `--shrink` is set.
 fn run_one(args: &Args, plan: &Plan, script: &Script) -> bool {
-    run::check_on_this_thread();
+    test_support::check_on_this_thread();
     let result = run::simulate(plan, script, args.trace && !args.shrink);
     let Some(failure) = &result.failure else {
         println!("passed after {} events; trace hash {:016x}", result.events, result.hash);

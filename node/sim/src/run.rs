@@ -61,15 +61,6 @@ thread_local! {
     static PANIC: RefCell<Option<(String, String)>> = const { RefCell::new(None) };
 }
 
-/// Confines the checker to the calling thread, because other simulations use the other cores.
-pub fn check_on_this_thread() {
-    thread_local! {
-        static POOL: Option<rayon::ThreadPool> =
-            rayon::ThreadPoolBuilder::new().num_threads(1).use_current_thread().build().ok();
-    }
-    POOL.with(|pool| assert!(pool.is_some(), "the thread becomes a single-thread pool once"));
-}
-
 /// Installs a hook that records panics, and prints only those outside a simulation.
 pub fn catch_panics() {
     std::panic::set_hook(Box::new(|info| {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use crate::args::{Args, SECONDS};
 use crate::plan::Plan;
-use crate::run::{SimResult, check_on_this_thread, simulate};
+use crate::run::{SimResult, simulate};
 use crate::script::Script;
 
 /// The totals of a sweep.
@@ -61,7 +61,7 @@ pub fn sweep(args: &Args, seeds: Range<u64>) -> Totals {
         for _ in 0..args.threads {
             let (sender, next, stop, end) = (sender.clone(), &next, &stop, seeds.end);
             scope.spawn(move || {
-                check_on_this_thread();
+                test_support::check_on_this_thread();
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= end {

@@ -8,6 +8,7 @@ mod needs;
 mod ports;
 mod python;
 mod slots;
+mod threads;
 mod times;
 
 use std::fs::{self, OpenOptions};
@@ -18,6 +19,7 @@ pub use needs::Need;
 pub use ports::reserved_listener;
 pub use python::path_without_python_shim;
 pub use slots::cluster_slots;
+pub use threads::check_on_this_thread;
 
 /// Returns whether the machine meets all `needs`. If it does not, the calling test counts as skipped.
 #[must_use]

@@ -151,6 +151,7 @@ fn record(spec: &HistorySpec, seed: u64, path: &Path) {
 
 #[test]
 fn checking_in_parts_matches_checking_in_memory() {
+    test_support::check_on_this_thread();
     let dir = tempfile::tempdir().expect("a directory");
     let mut verdicts = BTreeMap::new();
     for seed in 0..24 {

@@ -134,6 +134,7 @@ fn counterexample(history: &[Recorded], analysis: &Analysis) -> Vec<Recorded> {
 
 #[test]
 fn verdicts_and_counterexamples_agree_with_brute_force() {
+    test_support::check_on_this_thread();
     let rounds = std::env::var("ORDEAL_HISTORIES").map_or(4_000, |count| count.parse().expect("a number"));
     let mut rng = Pcg64::seed_from_u64(1);
     let mut invalid = 0;

@@ -8,6 +8,7 @@ use crate::checker::script::history;
 
 #[test]
 fn every_verdict_survives_a_chain_of_conversions() {
+    test_support::check_on_this_thread();
     for seed in 0..100 {
         let (dir, script) = (tempfile::tempdir().expect("a directory"), arbitrary(seed));
         let (mut path, mut from_ns) = (dir.path().join("run"), Some(FINAL_FROM_NS));

@@ -12,6 +12,7 @@ use crate::checker::script::history;
 
 #[test]
 fn regular_agrees_with_its_definition_and_lies_between_durable_and_linearizable() {
+    test_support::check_on_this_thread();
     let mut only_durable = 0;
     let mut only_regular = 0;
     let mut conflicts = 0;

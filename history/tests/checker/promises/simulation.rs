@@ -166,6 +166,7 @@ fn small(seed: u64) -> Shape {
 
 #[test]
 fn lagging_replicas_are_durable_whatever_the_values() {
+    test_support::check_on_this_thread();
     for seed in 0..3000 {
         let history = Simulation::run(Shape { operations: 60, clients: 5, keys: 3, ..small(seed) }, seed);
         let promise = if seed % 7 < 2 { Consistency::Acknowledged } else { Consistency::Durable };
@@ -205,6 +206,7 @@ fn long_histories_of_lagging_replicas_are_sequential() {
 
 #[test]
 fn small_histories_get_the_verdict_of_a_brute_force() {
+    test_support::check_on_this_thread();
     let mut refuted = 0;
     for seed in 0..4000 {
         let (mut history, mut rng) = (Simulation::run(small(seed), seed), Pcg64::seed_from_u64(seed));

@@ -28,6 +28,7 @@ const SEEDS: u64 = 160;
 
 #[test]
 fn linearizability_agrees_with_brute_force() {
+    test_support::check_on_this_thread();
     for object in [Object::Register, Object::SmallRegister, Object::Counter, Object::Set, Object::Queue] {
         compare(
             object,
@@ -53,6 +54,7 @@ fn a_model_of_ones_own_agrees_with_brute_force() {
 
 #[test]
 fn the_promises_agree_with_brute_force() {
+    test_support::check_on_this_thread();
     for promise in
         [Consistency::Acknowledged, Consistency::Durable, Consistency::Regular, Consistency::Sequential]
     {

@@ -15,6 +15,7 @@ use super::files::Files;
 
 #[test]
 fn a_drawn_table_gets_the_verdict_of_brute_force() {
+    test_support::check_on_this_thread();
     let count: u64 = std::env::var("ORDEAL_TABLES").map_or(320, |count| count.parse().expect("a number"));
     let mut refused = 0;
     let mut invalid = 0;
