@@ -64,7 +64,7 @@ impl Object {
             (Object::Register | Object::SmallRegister, Some(value)) => *state = vec![value],
             (Object::Counter, Some(delta)) => *state = vec![state.iter().sum::<u64>() + delta],
             (Object::Set, Some(element)) => {
-                state.insert(state.partition_point(|&other| other < element), element)
+                state.insert(state.partition_point(|&other| other < element), element);
             }
             (Object::Queue | Object::List, Some(item)) => state.push(item),
         }

@@ -167,13 +167,13 @@ impl Style {
             }
             (Model::Keys, ..) => cells.extend([(expected, Value::Null), (swapped, Value::Null)]),
             (_, Call::PutIf { version: old, .. }, _) => {
-                cells.extend([(version, json!(old)), (seen_version, Value::Null)])
+                cells.extend([(version, json!(old)), (seen_version, Value::Null)]);
             }
             (Model::Versions, _, Reply::Saw(items)) => {
-                cells.extend([(version, Value::Null), (seen_version, json!(items.get(1)))])
+                cells.extend([(version, Value::Null), (seen_version, json!(items.get(1)))]);
             }
             (_, Call::Transfer { from, .. }, _) => {
-                cells.extend([("from", json!(from)), ("to", json!(1 - from))])
+                cells.extend([("from", json!(from)), ("to", json!(1 - from))]);
             }
             (Model::Bank, ..) => cells.extend([("from", Value::Null), ("to", Value::Null)]),
             _ => {}
