@@ -137,6 +137,9 @@ fn only_a_column_that_could_matter_is_a_doubt() {
     }
     assert_doubt(&csv("op,value,ttl", "put,a,30; get,@,"), "ignore=ttl", "a", "b");
     assert_doubt(&csv("op,value,slot", "put,a,x; put,b,y; get,b,y; get,@,x"), "key=slot", "a", "");
+    assert_doubt(&csv("op,value,addr", "put,a,1; put,b,2; get,b,2; get,@,1"), "key=addr", "a", "c");
+    assert_doubt(&csv("op,value,note", "put,a,; put,b,timeout; get,@,"), "error=note", "a", "c");
+    assert_doubt(&csv("op,value,kept", "put,a,; put,b,false; get,@,"), "ignore=kept", "b", "a");
     // It first appears beyond the sample.
     let reads = vec!["'op':'get','value':null"; 8_000];
     assert_doubt(

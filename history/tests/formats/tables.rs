@@ -202,6 +202,11 @@ fn a_model_of_ones_own_gets_what_the_row_holds() {
     let swap = files.input.load_untyped().unwrap().operations.remove(0);
     let found = format!("{} {} {} {} {}", swap.client, swap.function, swap.key, swap.argument, swap.result);
     assert_eq!(found, r#"4 Swap 7 [1,2] "old""#);
+
+    let mut files = file(&porcupine(&[[r#"{"Op":"Scan","Start":3,"End":1}"#, r#"{"Type":"done","N":2}"#]]));
+    files.input.forget_functions().unwrap();
+    let scan = files.input.load_untyped().unwrap().operations.remove(0);
+    assert_eq!(format!("{} {}", scan.argument, scan.result), r#"{"Start":3,"End":1} {"Type":"done","N":2}"#);
 }
 
 #[test]

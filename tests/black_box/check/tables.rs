@@ -50,7 +50,7 @@ fn a_doubt_is_settled_by_the_command_that_it_prints() {
     let example = Example::empty();
     example.write(
         "odd.csv",
-        "what,value,a,b,state,ttl\nput,1,10,20,SAVED,5\nput,2,30,40,SAVED,5\nget,1,50,60,SAVED,\n",
+        "what,value,a,b,status,ttl\nput,1,10,20,SAVED,5\nput,2,30,40,SAVED,5\nget,1,50,60,SAVED,\n",
     );
     let command = proposed(&example, "check odd.csv --columns call=a,return=b");
     let mapping = example.json(&command, 10)["mapping"].to_string();

@@ -32,11 +32,14 @@ pub(super) fn read(bytes: &[u8], schema: &Schema, sheet: &mut Sheet) -> Result<(
     Ok(())
 }
 
-/// Whether an object has a time and another field of an operation.
+/// Whether an object has a time and another field of an operation, or else three such fields.
 fn is_row(object: &Form, given: &Columns) -> bool {
-    let has = |role: &Role| given.find(*role, object.fields().map(|(name, _)| name)).is_some();
-    [Role::Call, Role::Return].iter().any(has)
-        && [Role::Op, Role::Call, Role::Return, Role::Client, Role::Key].into_iter().filter(has).count() >= 2
+    let count = |roles: &[Role]| {
+        roles.iter().filter_map(|role| given.find(*role, object.fields().map(|(name, _)| name))).count()
+    };
+    let times = count(&[Role::Call, Role::Return]);
+    let others = count(&[Role::Op, Role::Client, Role::Key, Role::Value, Role::Result, Role::Status]);
+    times + others >= if times > 0 { 2 } else { 3 }
 }
 
 impl Walk<'_> {

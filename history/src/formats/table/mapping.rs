@@ -183,6 +183,11 @@ impl Mapping {
         self.function_numbers[sheet.columns[self.op].number(row)]
     }
 
+    /// Whether the function is a field of a struct, as in Porcupine's `Input`.
+    pub(super) fn is_porcupine(&self, sheet: &Sheet) -> bool {
+        sheet.columns[self.op].parent.is_some()
+    }
+
     pub(super) fn rows_of(&self, sheet: &Sheet, function: usize) -> impl Iterator<Item = usize> {
         sheet.rows().filter(move |row| self.function_of(sheet, *row) == function)
     }

@@ -127,7 +127,7 @@ impl Table {
         let op = &sheet.columns[mapping.op];
         let has_integers = |at: usize| sheet.columns[at].cells().all(|cell| cell.integer().is_some());
         let mut arguments = mapping.functions.iter().filter_map(|function| function.argument.value());
-        if op.parent.is_some()
+        if mapping.is_porcupine(&sheet)
             && op.cells().all(|cell| matches!(cell, Form::Bool(_)))
             && mapping.key.is_none()
             && arguments.all(has_integers)
@@ -152,7 +152,7 @@ impl Table {
         }
         clients::sort(&mut operations, schema);
         // In one of several files, a lone client 0 is simply the first.
-        let is_porcupine = sheet.columns[mapping.op].parent.is_some() && sheet.file_starts.len() == 1;
+        let is_porcupine = mapping.is_porcupine(sheet) && sheet.file_starts.len() == 1;
         let clients = Clients::assign(&mut operations, &seen.clients.forms, schema, is_porcupine);
         let mut moments = moments(&operations);
         if let Err(distant) = order::sort(&mut moments)

@@ -173,6 +173,7 @@ impl Decoder {
         row: usize,
     ) -> Result<Option<Form>, String> {
         let is_own = self.schema.audience == Audience::Own;
+        let is_write = matches!(function.function, Function::Write | Function::Append | Function::Delete);
         let stated = || self.gather(&function.result, row);
         Ok(match (function.effect, meaning) {
             (Effect::Updates, _) => None,
@@ -191,6 +192,10 @@ impl Decoder {
             (Effect::Opaque, _) if function.result == Source::None && !is_own => None,
             (Effect::Opaque, _) => match stated() {
                 Form::Nil if function.function == Function::Txn && !is_own => None,
+                // Go has no way to return nothing.
+                result if is_write && self.mapping.is_porcupine(&self.sheet) && words::is_zero(&result) => {
+                    Some(Form::Nil)
+                }
                 result => Some(result),
             },
         })

@@ -85,7 +85,7 @@ impl Schema {
         let _cut_off = Forms::new(sample, Syntax::Json).next_with(|parser| parser.fields(&mut names));
         let has =
             |role| given.find(role, names.iter().filter_map(|name| str::from_utf8(name).ok())).is_some();
-        if names.is_empty() || (has(Role::Call) && has(Role::Return) && has(Role::Client)) {
+        if names.is_empty() || (has(Role::Client) && (has(Role::Op) || has(Role::Call))) {
             return false;
         }
         let mut sheet = Sheet::default();

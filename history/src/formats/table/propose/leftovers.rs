@@ -68,7 +68,21 @@ fn may_matter(names: &Names<'_>, answered: &Usage, mapping: &Mapping, number: us
     // Many programs draw a value for every operation, and tests note what they expect a read to return.
     let is_unused_argument = names.find(Role::Value, Some(function), |_| true) == Some(at)
         || (has_name(Role::Expected) && function.effect == Effect::Observes);
-    cells.set > 0 && !is_unused_argument && !names.is_harmless(at)
+    // A flag may be stated only where it is false.
+    let is_denial = cells.filled > 0 && cells.filled < answered.rows(number) && has_flags(names.column(at));
+    (cells.set > 0 || is_denial)
+        && !is_unused_argument
+        && (!names.is_harmless(at) || belies_name(names, mapping, at))
+}
+
+/// Whether a column with a harmless name holds the errors or the keys, which the table has nowhere else.
+fn belies_name(names: &Names<'_>, mapping: &Mapping, at: usize) -> bool {
+    let is_error = |cell: &Form| cell.name().is_some_and(words::begins_as_error);
+    if mapping.outcomes.columns().is_empty() && names.column(at).values.iter().any(is_error) {
+        return true;
+    }
+    let rows = Vec::from_iter(names.sheet.rows().take(SAMPLE_ROWS));
+    mapping.key.is_none() && names.may_be_key(at) && separates_values(names, mapping, at, &rows)
 }
 
 fn lacks_answer(function: &FunctionMapping) -> bool {
@@ -94,10 +108,11 @@ fn is_uninformative(names: &Names<'_>, mapping: &Mapping, at: usize) -> bool {
         && sample.len() >= UNIQUE_ROWS_MIN
         && !sample.iter().any(|cell| words::is_blank(cell))
         && FxHashSet::from_iter(&sample).len() == sample.len();
+    let has_dates = sample.iter().any(|cell| is_date(cell))
+        && sample.iter().all(|cell| words::is_blank(cell) || is_date(cell));
     is_time
         || is_unique
-        || sample.iter().all(|cell| words::is_blank(cell) || is_date(cell))
-            && sample.iter().any(|cell| is_date(cell))
+        || has_dates
         || (0..sheet.columns.len()).any(|other| names.is_taken(other) && is_copy(other))
 }
 
@@ -211,14 +226,19 @@ fn separates_times(names: &Names<'_>, mapping: &Mapping, at: usize, rows: &[usiz
     let mut spans = Vec::new();
     for &row in rows {
         if let Ok(times) = mapping.clock.times(names.sheet, row) {
-            spans.push((times.call_ns, times.return_ns.unwrap_or(times.call_ns), names.column(at).cell(row)));
+            spans.push((times.call_ns..times.return_ns.unwrap_or(times.call_ns), names.column(at).cell(row)));
         }
     }
-    spans.sort_unstable_by_key(|(call_ns, return_ns, _)| (*call_ns, *return_ns));
-    let has_overlaps = spans.windows(2).any(|pair| pair[1].0 < pair[0].1);
+    spans.sort_unstable_by_key(|(span_ns, _)| (span_ns.start, span_ns.end));
+    let mut has_overlaps = false;
+    let mut latest_ns = 0;
     let mut busy_until_ns = FxHashMap::default();
+    for (span_ns, cell) in spans {
+        if busy_until_ns.insert(cell, span_ns.end).is_some_and(|until_ns| until_ns > span_ns.start) {
+            return false;
+        }
+        has_overlaps |= span_ns.start < latest_ns;
+        latest_ns = latest_ns.max(span_ns.end);
+    }
     has_overlaps
-        && spans.into_iter().all(|(call_ns, return_ns, cell)| {
-            busy_until_ns.insert(cell, return_ns).is_none_or(|until_ns| until_ns <= call_ns)
-        })
 }

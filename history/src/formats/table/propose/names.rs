@@ -10,10 +10,12 @@ use crate::formats::time::Unit;
 use crate::formats::{Columns, Form};
 
 /// The last words of the names of columns that cannot matter to a verdict.
-const HARMLESS: &str = "node server host replica peer leader endpoint address addr port url region zone by latency \
-    duration elapsed rtt took time timestamp ts date clock at attempt attempts retry retries tries trace span note \
-    notes remark remarks comment description label term index idx seq seqno sequence line row \
-    phase final size bytes";
+const HARMLESS: &str = "node server host replica peer leader endpoint port region zone by latency duration elapsed rtt \
+    took time timestamp ts date clock at attempt attempts retry retries tries trace span note notes remark remarks \
+    comment description term seq seqno sequence line phase final size bytes";
+
+/// These are harmless too, unless they behave like keys.
+const KEY_WORDS: &str = "address addr url index idx row label";
 
 /// These matter only while no column is known as the client.
 const CLIENT_WORDS: &str = "client process thread worker pid session";
@@ -75,7 +77,9 @@ impl<'a> Names<'a> {
     pub(super) fn usual(&self, role: Role, of: Option<&FunctionMapping>) -> Vec<usize> {
         let mut ranked =
             Vec::from_iter(self.free(of).filter_map(|at| Some((rank(role, self.column(at))?, at))));
-        ranked.sort_unstable();
+        // An argument may have a `Start` or a `Process` of its own.
+        let is_of_row = matches!(role, Role::Call | Role::Return | Role::Time | Role::Client);
+        ranked.sort_unstable_by_key(|&(rank, at)| (is_of_row && self.column(at).parent.is_some(), rank, at));
         ranked.into_iter().map(|(_, at)| at).collect()
     }
 
@@ -129,15 +133,20 @@ impl<'a> Names<'a> {
 
     /// Whether its name says that a column is an id, a node, a latency or the like.
     pub(super) fn is_harmless(&self, at: usize) -> bool {
-        let is_in = |list: &str, word: &str| list.split_whitespace().any(|listed| listed == word);
         let (stem, _) = Unit::split(&self.column(at).field);
         let mut parts = parts(stem);
         let is_id = parts.pop_if(|last| is_in("id uuid uid name no num number count", last)).is_some();
         match parts.last() {
             None => stem.is_empty() || is_in("id uuid uid", &simplified(stem)),
             Some(last) if is_in(CLIENT_WORDS, last) => self.has_client,
-            Some(last) => is_in(HARMLESS, last) || (is_id && is_in(ROW_WORDS, last)),
+            Some(last) => {
+                is_in(HARMLESS, last) || is_in(KEY_WORDS, last) || (is_id && is_in(ROW_WORDS, last))
+            }
         }
+    }
+
+    pub(super) fn may_be_key(&self, at: usize) -> bool {
+        parts(&self.column(at).field).last().is_some_and(|last| is_in(KEY_WORDS, last))
     }
 
     /// Whether a part of its name is usual for a role, as in `the_key`.
@@ -157,6 +166,10 @@ impl<'a> Names<'a> {
         let column = self.column(at);
         if column.is_struct == Some(true) && column.cells().all(Form::is_nil) { None } else { Some(at) }
     }
+}
+
+fn is_in(list: &str, word: &str) -> bool {
+    list.split_whitespace().any(|listed| listed == word)
 }
 
 /// Whether a declaration for the function `wanted`, or for all, applies.

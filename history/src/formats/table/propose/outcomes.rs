@@ -33,12 +33,14 @@ pub(super) fn take_columns(names: &mut Names<'_>) -> OutcomeColumns {
     let is_own = names.schema.audience == Audience::Own;
     let is_plain = |at: usize| sheet.columns[at].is_struct != Some(true);
     let is_flag = |at: usize| is_plain(at) && has_flags(&sheet.columns[at]);
-    // The user's own model sees `Ok` and `Exists` of an output.
+    // The user's own model sees `Ok`, `Exists` and `Type` of an output.
     let is_answer_flag = |at: usize| is_flag(at) && !(is_own && sheet.columns[at].side == Side::Output);
+    let is_status =
+        |at: usize| is_plain(at) && (!is_own || Role::Status.rank(&sheet.columns[at].field).is_some());
     let mut take =
         |role: Role, fits: &dyn Fn(usize) -> bool| names.find(role, None, fits).map(|at| names.take(at));
     OutcomeColumns {
-        status: take(Role::Status, &is_plain),
+        status: take(Role::Status, &is_status),
         error: take(Role::Error, &is_plain),
         ok: take(Role::Ok, &is_answer_flag),
         timeout: take(Role::Timeout, &is_flag),
@@ -164,7 +166,7 @@ fn unnamed_status(
         let meaning = names.given().status(&words::text(cell)).or_else(|| words::listed(cell));
         cell.name().is_some() && meaning == Some(Meaning::Ok) && words::text(cell).to_lowercase() != "true"
     };
-    names.free(None).filter(|at| names.column(*at).has_words() && Some(*at) != values).find(|at| {
+    status_candidates(names).filter(|at| names.column(*at).has_words() && Some(*at) != values).find(|at| {
         let column = names.column(*at);
         let mut cells = column.values.iter().filter(|cell| !words::is_blank(cell));
         if !results.contains(at) {
@@ -181,9 +183,14 @@ fn unnamed_status(
     })
 }
 
+/// The fields of a struct belong to the user's own model, whatever they say.
+fn status_candidates(names: &Names<'_>) -> impl Iterator<Item = usize> {
+    names.free(None).filter(|at| names.schema.audience != Audience::Own || names.column(*at).parent.is_none())
+}
+
 /// A column that mixes words for outcomes with other words is probably the status.
 fn require_no_status(names: &Names<'_>) -> Step<()> {
-    for at in names.free(None).filter(|at| !names.is_harmless(*at)) {
+    for at in status_candidates(names).filter(|at| !names.is_harmless(*at)) {
         let column = names.column(at);
         let has_usual_name =
             Role::all().any(|role| role.rank(&column.field).is_some() && role.depends_on_function());

@@ -112,7 +112,7 @@ impl Results<'_> {
             matches!(self.function.function, Function::Delete | Function::Remove | Function::Add);
         let has_codes = has(Form::Int(0)) && has(Form::Int(1)) && self.rows.len() == 2 && !reports_presence;
         let is_counter = self.names.schema.audience == Audience::Counters;
-        let is_never_set = self.names.column(self.mapping.op).parent.is_some()
+        let is_never_set = self.mapping.is_porcupine(self.names.sheet)
             && self.rows.iter().all(|row| words::is_zero(self.column.cell(*row)));
         for &row in &self.rows {
             let cell = self.column.cell(row);

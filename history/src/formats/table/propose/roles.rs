@@ -165,8 +165,11 @@ fn distance(names: &Names<'_>, earlier: usize, later: usize) -> Option<f64> {
         }
     }
     let total: i128 = lengths.iter().sum();
-    if total == 0 {
+    if earlier == later || lengths.is_empty() {
         return None;
+    } else if total == 0 {
+        // A coarse clock can do that, but so can a copy of a column.
+        return Some(1.0);
     }
     Some(total as f64 / lengths.len() as f64 / (last - first) as f64)
 }

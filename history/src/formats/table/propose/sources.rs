@@ -135,8 +135,10 @@ impl Finder<'_> {
         let is_flag =
             |at: &usize| self.cells(*at).all(|cell| words::is_blank(cell) || matches!(cell, Form::Bool(_)));
         let candidates = self.candidates(self.called).into_iter().filter(|at| !is_flag(at));
-        match candidates.rev().max_by_key(|at| (self.names.hints_at(*at, role), self.has_written_values(*at)))
-        {
+        let likeness = |at: &usize| {
+            (self.names.hints_at(*at, role), self.is_only_filler(*at), self.has_written_values(*at))
+        };
+        match candidates.rev().max_by_key(likeness) {
             Some(at) => doubt(question, self.declaration(role, at), self.other(role)),
             None if role == Role::Expected && self.names.schema.delimiter().is_none() => {
                 let question = format!("{question}, so it may always expect an absent key");
@@ -301,6 +303,10 @@ impl Finder<'_> {
         let is_candidate =
             |at: &usize| usage.fills(self.number, *at) && !usual.contains(at) && !self.names.is_harmless(*at);
         self.names.free(Some(self.function)).filter(is_candidate).collect()
+    }
+
+    fn is_only_filler(&self, at: usize) -> bool {
+        (0..self.mapping.functions.len()).all(|other| other == self.number || !self.called.sets(other, at))
     }
 
     /// Whether one of the first cells that this function has in a column is the argument of an update.
