@@ -134,7 +134,8 @@ impl Finder<'_> {
             format!("no column is known as the {} value of {}", role.name(), quoted(&self.function.word));
         let is_flag =
             |at: &usize| self.cells(*at).all(|cell| words::is_blank(cell) || matches!(cell, Form::Bool(_)));
-        let candidates = self.candidates(self.called).into_iter().filter(|at| !is_flag(at));
+        let is_free = |at: &usize| !is_flag(at) && ![expected, new].contains(&Some(*at));
+        let candidates = self.candidates(self.called).into_iter().filter(is_free);
         let likeness = |at: &usize| {
             (self.names.hints_at(*at, role), self.is_only_filler(*at), self.has_written_values(*at))
         };
