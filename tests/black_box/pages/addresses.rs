@@ -52,8 +52,8 @@ fn assert_restored(tab: &mut Tab) -> Value {
 
 /// Goes back or forward, and asserts the view that it leads to.
 #[track_caller]
-fn assert_history(tab: &mut Tab, step: i32, view: &Value) {
-    tab.eval(&format!("history.go({step})"));
+fn assert_history(tab: &mut Tab, step: isize, view: &Value) {
+    tab.go(step);
     tab.wait(&format!("location.hash === {}", view["address"]));
     tab.wait(&format!(
         "document.querySelector('#tabs [aria-selected=true]').textContent === {}",

@@ -77,6 +77,15 @@ impl Tab {
         self.wait("!window.isOld");
     }
 
+    /// Starts to go back or forward. A script could do that too, but may be discarded before it has replied.
+    pub(crate) fn go(&mut self, step: isize) {
+        self.wait("true");
+        let history = self.call("Page.getNavigationHistory", &json!({}));
+        let current: usize = serde_json::from_value(history["currentIndex"].clone()).unwrap();
+        let entry = &history["entries"][current.strict_add_signed(step)];
+        self.call("Page.navigateToHistoryEntry", &json!({"entryId": entry["id"]}));
+    }
+
     #[track_caller]
     pub(crate) fn eval(&mut self, expression: &str) -> Value {
         self.wait("true");
