@@ -190,11 +190,9 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
 
     // The same exit code with another kind of anomaly is not a reproduction.
     let result = example.read("ordeal-runs/latest/verdict.json");
-    assert!(result.contains("violation: lost write, lost for good"), "{result}");
-    example.write(
-        "ordeal-runs/latest/verdict.json",
-        &result.replace("violation: lost write, lost for good", "violation: phantom"),
-    );
+    let signature = json(&result)["problems"][0]["signature"].as_str().expect("a signature").to_owned();
+    assert!(signature.ends_with(", lost for good"), "{result}");
+    example.write("ordeal-runs/latest/verdict.json", &result.replace(&signature, "violation: phantom"));
     let replayed = example.json("replay --times 1", 10);
     assert_eq!((&replayed["same"], &replayed["replays"]), (&0.into(), &1.into()), "{replayed}");
 
