@@ -8,6 +8,9 @@ use ordeal_output::exit::Cause;
 use ordeal_output::problem::signature::{signature, without_loss};
 use ordeal_results::artifacts::{Effect, FaultCount, RunResult, RunVerdict};
 
+/// The kind of an anomaly that has no name, such as one that the user's own model has found.
+const UNNAMED: &str = "violation";
+
 /// The failure that a replay must show.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sought {
@@ -85,6 +88,10 @@ impl Sought {
         match (Cause::of_code(self.code), &replay.diagnosis) {
             // Another crash is another bug.
             (Some(Cause::Cluster), _) => false,
+            // Its signature has the function that the checker blamed, and one bug can be blamed on several.
+            (Some(Cause::NotLinearizable), Some(diagnosis)) if self.kind.as_deref() == Some(UNNAMED) => {
+                diagnosis.kinds.iter().any(|kind| kind == UNNAMED)
+            }
             // Only the gravest anomaly has a problem, and whether a loss lasts can be chance.
             (Some(cause @ Cause::NotLinearizable), Some(diagnosis)) => {
                 let anomaly = without_loss(sought);

@@ -435,6 +435,15 @@ fn a_replay_that_missed_faults_is_inconclusive() {
     again.summary.faults[0].missed = 1;
     assert_eq!(original.sought.assess(&again), ReplayOutcome::Recurred);
 
+    // An anomaly without a name is the same whichever operation is blamed, but is none that has a name.
+    let unnamed = Sought {
+        kind: Some("violation".to_owned()),
+        ..Sought::of_group(10, "violation: no order explains take of #")
+    };
+    assert!(matches!(unnamed.assess(&again), ReplayOutcome::OtherFailure { .. }));
+    again.diagnosis.as_mut().unwrap().kinds = vec!["violation".to_owned()];
+    assert_eq!(unnamed.assess(&again), ReplayOutcome::Recurred);
+
     // A crash is the same only by its signature, and shows that another failure is gone only if it left out no check.
     let crash = |text: &str| Problem::new(ProblemKind::Crash, text);
     let mut crashed = RunResult { problems: vec![crash("the log is torn")], ..other };
