@@ -150,16 +150,26 @@ pub(crate) fn query_cluster(
 /// Returns each group as its leader sees it, or else its most recent replica. A group has ended if only removed nodes
 /// are in it, and then has no entry.
 pub(crate) fn freshest_groups(statuses: &[NodeStatus]) -> BTreeMap<GroupId, &GroupStatus> {
-    let mut replicas: Vec<&GroupStatus> = statuses.iter().flat_map(|status| &status.groups).collect();
+    let all = freshest_among(statuses.iter());
+    let Some(controller) = all.get(&CONTROLLER) else { return all };
+    let nodes: BTreeSet<NodeId> = controller.members.iter().map(|(node, _)| *node).collect();
+    // A removed node that has not heard of it counts only for a group that no other node knows.
+    let mut groups = all;
+    groups.extend(freshest_among(statuses.iter().filter(|status| nodes.contains(&status.node))));
+    groups.retain(|_, group| group.members.iter().any(|(node, _)| nodes.contains(node)));
+    groups
+}
+
+fn freshest_among<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTreeMap<GroupId, &'a GroupStatus> {
+    let mut replicas: Vec<&GroupStatus> = statuses.flat_map(|status| &status.groups).collect();
     replicas.retain(|replica| !replica.members.is_empty());
-    replicas.sort_by_key(|replica| (replica.term, replica.role == RoleName::Leader, replica.commit));
+    // After a restart, no replica knows what is committed until there is a leader.
+    replicas.sort_by_key(|replica| {
+        (replica.term, replica.role == RoleName::Leader, replica.commit, replica.last)
+    });
     let mut groups = BTreeMap::new();
     for replica in replicas {
         groups.insert(replica.group, replica);
-    }
-    if let Some(controller) = groups.get(&CONTROLLER) {
-        let nodes: BTreeSet<NodeId> = controller.members.iter().map(|(node, _)| *node).collect();
-        groups.retain(|_, group| group.members.iter().any(|(node, _)| nodes.contains(node)));
     }
     groups
 }
@@ -188,4 +198,66 @@ fn topology_of(statuses: &[NodeStatus], configuration: Option<&Configuration>) -
         }
     }
     topology
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::{ClusterId, DirectoryId};
+
+    /// Returns a follower that has just restarted.
+    fn replica(group: u32, last: u64, members: &[NodeId]) -> GroupStatus {
+        GroupStatus {
+            group: GroupId(group),
+            role: RoleName::Follower,
+            term: 2,
+            leader: None,
+            is_quiesced: false,
+            lost: 0,
+            commit: 0,
+            applied: 0,
+            first: 1,
+            last,
+            log_bytes: 0,
+            snapshot: 0,
+            snapshot_bytes: 0,
+            digest: 0,
+            shards: 0,
+            keys: 0,
+            sessions: 0,
+            members: members.iter().map(|node| (*node, node.to_string())).collect(),
+            voters: members.to_vec(),
+            outgoing: Vec::new(),
+            learners: Vec::new(),
+            peers: Vec::new(),
+            moves: Vec::new(),
+        }
+    }
+
+    fn status(node: NodeId, groups: Vec<GroupStatus>) -> NodeStatus {
+        NodeStatus {
+            cluster: ClusterId(1),
+            node,
+            directory: DirectoryId(1),
+            version: String::new(),
+            uptime_ms: 0,
+            log_disk_bytes: 0,
+            configuration: 0,
+            groups,
+        }
+    }
+
+    #[test]
+    fn a_group_without_a_leader_is_not_described_by_a_node_that_missed_its_removal() {
+        let [n1, n2, n3] = [1, 2, 3].map(NodeId);
+        let campaigning = GroupStatus { term: 3, ..replica(1, 5, &[n1, n2, n3]) };
+        let statuses = [
+            status(n1, vec![replica(0, 9, &[n1, n2]), replica(1, 6, &[n1, n2])]),
+            status(n2, vec![replica(0, 9, &[n1, n2]), replica(1, 5, &[n1, n2, n3])]),
+            status(n3, vec![replica(0, 8, &[n1, n2, n3]), campaigning]),
+        ];
+        let groups = freshest_groups(&statuses);
+        assert_eq!(groups[&CONTROLLER].voters, [n1, n2]);
+        assert_eq!(groups[&GroupId(1)].voters, [n1, n2]);
+    }
 }
