@@ -151,6 +151,25 @@ fn kafka_has_the_rules_of_jepsen() {
 }
 
 #[test]
+fn kafka_transactions_may_not_poll_each_other() {
+    let txn = |process, key, polled| {
+        format!(
+            "{process} txn [[:send {key} 7] [:poll]] > [[:send {key} [0 7]] [:poll {{{polled} [[0 7]]}}]]"
+        )
+    };
+    let all = "9 poll [[:poll]] > [[:poll {1 [[0 7]], 2 [[0 7]], 3 [[0 7]]}]]";
+    let plain = "8 send [[:send 3 7]] > [[:send 3 [0 7]]]";
+    let cases = [
+        (format!("{plain}; {}; {}; {all}", txn(0, 1, 2), txn(1, 2, 1)), "G1c"),
+        (format!("{}; {}; {}; {all}", txn(0, 1, 2), txn(1, 2, 3), txn(2, 3, 1)), "G1c"),
+        (format!("{plain}; {}; {}; {all}", txn(0, 1, 3), txn(1, 2, 1)), "valid"),
+        // The message of key 2 may come from its first send.
+        (format!("{plain}; 7 send [[:send 2 7]] > ?; {}; {}; {all}", txn(0, 1, 2), txn(1, 2, 1)), "valid"),
+    ];
+    expect(&cases.each_ref().map(|(script, expected)| ("kafka", script.as_str(), *expected)));
+}
+
+#[test]
 fn an_impossible_balance_is_a_violation() {
     let overdraft = "transfer {:from 1, :to 0, :amount 2}; read nil > {0 7, 1 -2}";
     expect(&[

@@ -2,7 +2,8 @@
 //! polled.
 //!
 //! As in Maelstrom, a new assignment lists the committed offsets but starts at offset 0. At the end every
-//! client polls every key from the start, until it has seen the last acknowledged message.
+//! client polls every key from the start, until it has seen the last acknowledged message. It then lists the
+//! committed offsets, until some client has seen the last commit of each key.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
@@ -35,6 +36,8 @@ pub(super) struct Kafka {
     /// The highest offsets that were acknowledged and that were polled.
     acknowledged: Offsets,
     polled: Offsets,
+    /// The last acknowledged commit of each key, until a final listing shows it.
+    unconfirmed: Offsets,
     assignments: HashMap<usize, Offsets>,
     finals: HashMap<usize, FinalPolls>,
 }
@@ -47,8 +50,8 @@ struct FinalPolls {
 
 impl Kafka {
     pub(super) fn new(keys: Keys) -> Kafka {
-        let (acknowledged, polled, assignments, finals) = Default::default();
-        Kafka { keys, acknowledged, polled, assignments, finals }
+        let (acknowledged, polled, unconfirmed, assignments, finals) = Default::default();
+        Kafka { keys, acknowledged, polled, unconfirmed, assignments, finals }
     }
 
     /// Advances a client past the messages of a poll, and returns their commit unless the poll is final.
@@ -88,8 +91,7 @@ impl Generator for Kafka {
             }
             let offset = |key: &String| assignment.get(key).copied().unwrap_or(0);
             *assignment = keys.into_iter().map(|key| (key.clone(), offset(&key))).collect();
-            let keys = json!({"keys": Vec::from_iter(assignment.keys())});
-            return Ok(Op::new("list_committed_offsets", keys).returning(OFFSETS));
+            return Ok(list(assignment));
         }
         if rng.random() {
             return Ok(poll(assignment));
@@ -103,6 +105,15 @@ impl Generator for Kafka {
             ("poll", Completion::Ok(messages)) => return self.advance(client, messages),
             ("send", Completion::Ok(offset)) => {
                 raise(&mut self.acknowledged, operation.key_str(), offset.as_i64()?);
+            }
+            ("commit_offsets", Completion::Ok(_)) => {
+                for (key, offset) in operation.value.as_object()? {
+                    self.unconfirmed.insert(key.clone(), offset.as_i64()?);
+                }
+            }
+            ("list_committed_offsets", Completion::Ok(listed)) if self.finals.contains_key(&client) => {
+                self.unconfirmed.retain(|key, committed| listed[key].as_i64() < Some(*committed));
+                self.finals.get_mut(&client)?.is_stalled = true;
             }
             // A restarted node gets every kind of request, even in a short test.
             (_, Completion::Failed(error)) if error == NODE_DOWN => drop(self.assignments.remove(&client)),
@@ -124,12 +135,22 @@ impl Generator for Kafka {
         });
         let offsets: Offsets = polls.queue.iter().take(FINAL_KEYS_MAX).cloned().collect();
         let delay = if polls.is_stalled { FINAL_BACKOFF } else { Duration::ZERO };
-        (!offsets.is_empty()).then(|| (poll(&offsets), delay))
+        if !offsets.is_empty() {
+            Some((poll(&offsets), delay))
+        } else if !self.unconfirmed.is_empty() {
+            Some((list(&self.unconfirmed), delay))
+        } else {
+            None
+        }
     }
 }
 
 fn poll(offsets: &Offsets) -> Op {
     Op::new("poll", json!(offsets)).returning(MESSAGES)
+}
+
+fn list(offsets: &Offsets) -> Op {
+    Op::new("list_committed_offsets", json!({"keys": Vec::from_iter(offsets.keys())})).returning(OFFSETS)
 }
 
 fn raise(offsets: &mut Offsets, key: &str, offset: i64) {

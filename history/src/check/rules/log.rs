@@ -11,11 +11,12 @@
 //!
 //! Jepsen and Maelstrom record `send`, `poll` and `txn` as lists of `[:send key [offset message]]` and
 //! `[:poll {key [[offset message]]}]`, with `assign` or `subscribe` to change the keys. The keys of a subscriber
-//! may be rebalanced between any two operations.
+//! may be rebalanced between any two operations. [`super::log_cycles`] checks the dependencies between transactions.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 
+use super::log_cycles::{Accesses, Dependencies, Message};
 use super::{
     Checker, Findings, Witness, brief, briefs, counted, function, is_or_are, no_final_read, unexpected,
 };
@@ -41,6 +42,7 @@ pub(super) struct Logs {
     /// Whether a final poll was attempted.
     has_final_poll: bool,
     has_micro_ops: bool,
+    dependencies: Dependencies,
 }
 
 #[derive(Default)]
@@ -142,8 +144,12 @@ impl Checker for Logs {
             log.check_retention(findings);
             log.check_gaps(findings);
             log.check_listings(findings);
+            log.check_final_listings(findings);
         }
         let keys = self.logs.len();
+        if let Err(error) = self.dependencies.check(findings) {
+            return Analysis { keys, ..Analysis::new(Verdict::Unknown, &error.to_string()) };
+        }
         let analysis = match (self.has_poll, is_complete) {
             (false, _) => Analysis::new(Verdict::Unknown, NOTHING_OBSERVED),
             (true, false) => no_final_read(),
@@ -198,23 +204,33 @@ impl Logs {
     fn add_micro_ops(&mut self, op: &Op, at: &Rc<Witness>, findings: &mut Findings) -> Result<(), String> {
         self.has_micro_ops = true;
         let micro_ops = op.ok().unwrap_or(&op.argument);
+        let mut accesses = Accesses::default();
         for micro_op in micro_ops.parts().unwrap_or_default() {
             match micro_op.parts().unwrap_or_default() {
                 [f, key, value] if f.name() == Some("send") => {
                     let (position, message) = op.ok().and(value.pair()).unwrap_or((&Form::Nil, value));
                     let log = self.log(&key_name(key));
                     log.send(message, op.status, at);
+                    accesses.sent.push(Message { key: key_name(key), value: message.clone() });
                     if !position.is_nil() {
                         log.acknowledge(offset(position)?, message, at, findings);
                     }
                 }
                 [f, result] if f.name() == Some("poll") && op.ok().is_some() => {
                     self.poll(None, result, at, findings)?;
+                    for (key, pairs) in by_key(result)? {
+                        for (_, message) in pairs.parts().unwrap_or_default().iter().filter_map(Form::pair) {
+                            accesses.polled.push(Message { key: key.clone(), value: message.clone() });
+                        }
+                    }
                 }
                 // The consumer may have moved on without a record of it.
                 [f, ..] if f.name() == Some("poll") => drop(self.polled.remove(&at.client)),
                 _ => return Err(format!("{} is neither [:send key message] nor [:poll]", brief(micro_op))),
             }
+        }
+        if op.status != Status::Failed {
+            self.dependencies.add(at, accesses);
         }
         if self.subscribers.contains(&at.client) {
             self.polled.remove(&at.client);
@@ -401,29 +417,51 @@ impl Log {
     /// Checks that each listed offset was committed, and not superseded by a higher commit before the listing.
     fn check_listings(&self, findings: &mut Findings) {
         for (listed, at) in &self.listings {
-            let same = self
-                .commits
-                .iter()
-                .filter(|(it, by)| Some(*it) == *listed && by.invoked_ns <= at.returned_ns);
-            let since_ns = same.map(|(_, commit)| commit.returned_ns).max();
-            let supersedes = |(offset, commit): &&Position| {
-                Some(*offset) > *listed
-                    && Some(commit.invoked_ns) > since_ns
-                    && commit.returned_ns < at.invoked_ns
-            };
-            let subject = || {
-                let listed = listed.map_or("no offset".to_owned(), |offset| format!("offset {offset}"));
-                format!("{at} listed {listed} for key {}", self.key)
-            };
-            if listed.is_some() && since_ns.is_none() {
+            let subject = || self.describe_listing(*listed, at);
+            if listed.is_some() && self.committed_ns(*listed, at).is_none() {
                 findings
                     .strict("phantom commit", &[at], || format!("{}, which was never committed", subject()));
-            } else if let Some((offset, commit)) = self.commits.iter().find(supersedes) {
+            } else if let Some((offset, commit)) = self.missed_commit(*listed, at) {
                 findings.strict("stale commit", &[at, commit], || {
                     format!("{}, after {commit} had committed {offset}", subject())
                 });
             }
         }
+    }
+
+    /// One listing may be stale, but a commit is lost if every final listing misses one.
+    fn check_final_listings(&self, findings: &mut Findings) {
+        let mut last = None;
+        for (listed, at) in self.listings.iter().filter(|(_, at)| at.is_final) {
+            let Some(missed) = self.missed_commit(*listed, at) else { return };
+            last = Some((*listed, at, missed));
+        }
+        if let Some((listed, at, (offset, commit))) = last {
+            findings.violation("lost commit", &[at, commit], || {
+                let listing = self.describe_listing(listed, at);
+                format!("{listing} at the end, although {commit} had committed {offset}")
+            });
+        }
+    }
+
+    /// Returns when the last commit ended from which the listing `at` can have its offset.
+    fn committed_ns(&self, listed: Option<i64>, at: &Witness) -> Option<u64> {
+        let sources =
+            self.commits.iter().filter(|(it, by)| Some(*it) == listed && by.invoked_ns <= at.returned_ns);
+        sources.map(|(_, commit)| commit.returned_ns).max()
+    }
+
+    /// Returns a higher commit that had replaced the listed offset before the listing `at` began.
+    fn missed_commit(&self, listed: Option<i64>, at: &Witness) -> Option<&Position> {
+        let since_ns = self.committed_ns(listed, at);
+        self.commits.iter().find(|(offset, commit)| {
+            Some(*offset) > listed && Some(commit.invoked_ns) > since_ns && commit.precedes(at)
+        })
+    }
+
+    fn describe_listing(&self, listed: Option<i64>, at: &Witness) -> String {
+        let listed = listed.map_or("no offset".to_owned(), |offset| format!("offset {offset}"));
+        format!("{at} listed {listed} for key {}", self.key)
     }
 }
 

@@ -16,6 +16,7 @@ mod index;
 mod keyed;
 mod lock;
 mod log;
+mod log_cycles;
 mod presence;
 mod queue;
 mod replies;

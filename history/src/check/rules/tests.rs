@@ -134,6 +134,8 @@ fn logs() {
     let sends = "ok send 1 {'offset':0} 'key':'k'; ok send 2 {'offset':5} 'key':'k'";
     let all = "final poll {'k':0} {'k':[[0,1],[5,2]]}";
     let list = "ok list_committed_offsets {'keys':['k']}";
+    let final_list = "final list_committed_offsets {'keys':['k']}";
+    let commit = "ok commit_offsets {'k':5} null";
     let polled = format!("ok poll {{'k':0}} {{'k':[[0,1],[5,2]]}}; {list} {{}}");
     let cases = [
         (all.to_owned(), "valid"),
@@ -165,6 +167,9 @@ fn logs() {
         (format!("ok commit_offsets {{'k':5}} null; {list} {{'k':5}}; {all}"), "valid"),
         (format!("ok commit_offsets {{'k':5}} null; {list} {{}}; {all}"), "strict: stale commit"),
         (format!("{list} {{'k':3}}; {all}"), "strict: phantom commit"),
+        (format!("{commit}; {all}; {final_list} {{}}; {final_list} {{}}"), "invalid: lost commit"),
+        (format!("{commit}; {all}; {final_list} {{'k':0}}"), "invalid: lost commit"),
+        (format!("{commit}; {all}; {final_list} {{}}; {final_list} {{'k':5}}"), "strict: stale commit"),
     ];
     for (script, expected) in cases {
         check("kafka", &[(&format!("{sends}; {script}"), expected)]);
