@@ -44,6 +44,11 @@ impl Observations {
     }
 }
 
+/// Returns the reason for the verdict on a system that may lose writes, and has shown none of one `kind`.
+pub(super) fn nothing_kept(kind: &str) -> String {
+    format!("no read showed any acknowledged {kind}, so the system may store none")
+}
+
 /// Whether any reply reveals the state of a key.
 pub(super) fn in_history(history: &History) -> bool {
     history.operations.iter().any(reveals_state)

@@ -69,11 +69,11 @@ impl Findings {
         *self.permitted.entry(kind).or_default() += 1;
     }
 
-    /// Counts the lost writes as permitted.
-    pub(super) fn permit_losses(&mut self) {
-        if let Some(lost) = self.violations.remove(&Kind::LostWrite) {
-            self.permitted.insert(lost.kind, lost.count);
-        }
+    /// Counts the lost writes as permitted, and returns whether there are any.
+    pub(super) fn permit_losses(&mut self) -> bool {
+        let Some(lost) = self.violations.remove(&Kind::LostWrite) else { return false };
+        self.permitted.insert(lost.kind, lost.count);
+        true
     }
 
     /// Takes back the permission for stale reads and comparisons, and returns how many there were.

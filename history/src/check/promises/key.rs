@@ -221,6 +221,20 @@ pub(super) fn shifted(time_ns: u64) -> u64 {
 }
 
 impl<'a> Key<'a> {
+    /// Returns whether an append was acknowledged, or with `is_append` false, a write of a whole value.
+    pub(super) fn has_acknowledged(&self, is_append: bool) -> bool {
+        let mut updates = self.updates.iter().filter(|update| update.operation.is_some());
+        updates.any(|it| it.is_append == is_append && it.text != ABSENT && it.acknowledged_ns != NEVER)
+    }
+
+    /// Returns whether an observed value may contain such an update.
+    pub(super) fn has_shown(&self, is_append: bool) -> bool {
+        let shows = |parse: &Parse| if is_append { !parse.pieces.is_empty() } else { parse.base != ABSENT };
+        self.texts
+            .iter()
+            .any(|text| matches!(&text.origin, Origin::Parses(parses) if parses.iter().any(shows)))
+    }
+
     /// Returns the parses of an observed value. There are none if it is impossible or too ambiguous.
     pub(super) fn parses(&self, text: TextId) -> &[Parse] {
         match &self.texts[text].origin {

@@ -28,6 +28,7 @@ use std::time::Instant;
 use rayon::prelude::*;
 use rustc_hash::FxHashSet;
 
+use super::observed::nothing_kept;
 use super::report::{Counts, Verdict};
 use super::{Analysis, Budget, Consistency};
 use crate::display::{counted, is_or_are, printable};
@@ -86,7 +87,9 @@ fn check(
 
     // The other stages look only for losses and for an order, which this promise does not cover.
     if promise == Consistency::Convergent {
-        checker.findings.permit_losses();
+        if checker.findings.permit_losses() && checker.unknown_reason.is_none() {
+            checker.unknown_reason = kind_never_kept(&keys).map(nothing_kept);
+        }
         return checker.conclude();
     }
 
@@ -274,6 +277,17 @@ impl<'a> Checker<'a> {
             ..self.findings.conclude(without_violations)
         }
     }
+}
+
+/// Returns a kind of update that was acknowledged, and that no observation of any key shows.
+fn kind_never_kept(keys: &[Key<'_>]) -> Option<&'static str> {
+    for (kind, is_append) in [("append", true), ("write", false)] {
+        let is_acknowledged = keys.iter().any(|key| key.has_acknowledged(is_append));
+        if is_acknowledged && !keys.iter().any(|key| key.has_shown(is_append)) {
+            return Some(kind);
+        }
+    }
+    None
 }
 
 /// Returns why the transactions of a history cannot be shown to be durable, if there are any and they cannot.

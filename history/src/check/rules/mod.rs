@@ -38,11 +38,12 @@ pub use set::SetStatistics;
 
 use self::keyed::Keyed;
 use self::unanswered::Unanswered;
+use super::observed::nothing_kept;
 use super::report::{Counts, Verdict};
 use super::{Analysis, Budget, CheckError, Consistency, Interim, Pipeline};
 use crate::display::{Excerpts, Notation, Status, counted, is_or_are};
 use crate::formats::jepsen::keyless::Keyless;
-use crate::formats::jepsen::line::Line;
+use crate::formats::jepsen::line::{Function, Line};
 use crate::formats::jepsen::operations::Op;
 use crate::formats::{Form, FormatError, Input, Remarks};
 use crate::history::History;
@@ -158,6 +159,8 @@ struct Application<'a> {
     nodes: FxHashSet<Rc<str>>,
     unanswered: Unanswered,
     keyless: Keyless,
+    /// Whether any read has found something in its object.
+    has_read_content: bool,
 }
 
 impl<'a> Application<'a> {
@@ -171,6 +174,7 @@ impl<'a> Application<'a> {
             nodes: FxHashSet::default(),
             unanswered: Unanswered::default(),
             keyless: Keyless::default(),
+            has_read_content: false,
         }
     }
 
@@ -189,6 +193,7 @@ impl<'a> Application<'a> {
             Status::Unknown => &mut self.counts.unknown,
         } += 1;
         let at = Witness::of(op, &mut self.nodes);
+        self.has_read_content |= reads_content(op);
         if at.is_final {
             self.unanswered.add(op.key.as_ref(), &at, op.status == Status::Ok);
         }
@@ -208,7 +213,11 @@ impl<'a> Application<'a> {
                 conclusion.warnings.push(sentence());
             }
         }
+        let has_losses = LOSSES.iter().any(|kind| self.findings.permitted.contains_key(kind));
         let mut analysis = self.findings.into_analysis(conclusion, pipeline.strictness == Strictness::Strict);
+        if has_losses && !self.has_read_content {
+            analysis.mark_unknown(&nothing_kept("write"));
+        }
         // Maelstrom's workloads do not divide a history by key.
         if !pipeline.model.is_maelstrom()
             && let Some(doubt) = self.keyless.doubt()
@@ -424,6 +433,19 @@ fn record(
     let mut cited = BTreeSet::new();
     operations.retain(|id| cited.insert(*id));
     violations.push(Violation { kind, sentence: sentence(), operations, count: 1 });
+}
+
+/// Returns whether an operation has read an object, and found it other than empty or zero.
+fn reads_content(op: &Op) -> bool {
+    let Some(result) = op.ok() else { return false };
+    match (op.function, function(op)) {
+        (Function::Dequeue, _) => !result.is_nil(),
+        (Function::Read | Function::Drain, _) | (_, "list") => match elements(result) {
+            Ok(elements) => !elements.is_empty(),
+            Err(_) => result.integer() != Some(0),
+        },
+        _ => false,
+    }
 }
 
 fn function(op: &Op) -> &str {

@@ -286,6 +286,21 @@ fn convergent_objects_may_lose_writes_but_must_agree() {
 }
 
 #[test]
+fn a_convergent_object_that_keeps_nothing_earns_no_pass() {
+    for (model, write, empty, kept) in [
+        ("set-full", "ok add 1 1", "[]", "[1]"),
+        ("counter-bounds", "ok add 1 1", "0", "1"),
+        ("log", "ok append 1 {'offset':0}", "[]", "[[0,1]]"),
+    ] {
+        for (read, expected) in [(empty, crate::Verdict::Unknown), (kept, crate::Verdict::Valid)] {
+            let script = format!("{write}; ok read null {read}; final read null {empty}");
+            let analysis = analysis(&format!("{model} convergent"), &script, Strictness::Standard);
+            assert_eq!(analysis.verdict, expected, "{model}: {}", analysis.sentence);
+        }
+    }
+}
+
+#[test]
 fn a_torn_last_line_hides_no_violation_and_earns_no_pass() {
     let entry =
         |kind: &str, id: &str| format!(r#"{{"process":0,"type":"{kind}","f":"generate","value":{id}}}"#);

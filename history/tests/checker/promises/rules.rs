@@ -31,6 +31,9 @@ fn convergent_replicas_may_lose_writes_and_do_nothing_else() {
             ("phantom", "c1 0-1 write a; c1 2-3 write b; c2 4-5 read c; c2 100-101 read a"),
             ("duplicate append", "c1 0-1 append a,; c1 2-3 append b,; c2 100-101 read b,b,"),
             ("unknown", "c1 0-1 write a; c2 2-3 read a"),
+            ("unknown", "c1 0-1 write a; c1 2-3 write b; c2 100-101 read -"),
+            ("unknown", "c1 0-1 write a; c1 2-3 append b,; c2 100-101 read a"),
+            ("valid", "c1 0-1 write a; c2 2-3 read a; c2 100-101 read -"),
         ],
     );
 }
