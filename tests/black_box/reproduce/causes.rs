@@ -99,7 +99,7 @@ fn a_lost_element_leads_to_the_fault_before_its_first_miss_and_to_the_line_that_
         r#"name = "volatile"
         workloads = ["set"]
         ports = { client = 4000 }
-        client = { builtin = "json", emulate = [] }
+        client = { builtin = "json" }
         process = [{ command = ["python3", "-u", "{{ here }}/server.py", "{{ ip }}"] }]
         fails_over = false"#,
     );

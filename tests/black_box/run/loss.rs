@@ -9,7 +9,7 @@ const SYSTEM: &str = r#"
 name = "forgetful"
 workloads = ["WORKLOAD"]
 ports = { client = 4000 }
-client = { builtin = "json" }
+client = { builtin = "json", emulate = ["set", "log", "queue", "counter", "ids", "lock"] }
 process = [{ command = ["python3", "{{ here }}/forgetful.py", "{{ ip }}", "{{ seconds }}"] }]
 parameters = { seconds = "1" }
 fails_over = false

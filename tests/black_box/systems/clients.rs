@@ -118,7 +118,7 @@ fn text_system(definitions: &str) -> Option<Example> {
 name = "text"
 workloads = ["register", "set", "listing", "log", "queue", "rw-register"]
 ports = { client = 4000 }
-client = { builtin = "json", emulate = [] }
+client = { builtin = "json" }
 process = [{ command = ["python3", "{{ here }}/server.py", "{{ ip }}"] }]
 defaults = { nodes = 1, clients = 3, rate = 200, op-timeout = "30s" }
 "#;

@@ -9,9 +9,6 @@ use super::process::{Transport, decode, encode};
 use super::{Completion, Connection, Op, reject};
 use crate::file::excerpt;
 
-/// The workloads that are emulated with key-value calls, unless the system file has `emulate`.
-const EMULATED_DEFAULT: [&str; 6] = ["set", "log", "queue", "counter", "ids", "lock"];
-
 pub(super) struct JsonLines {
     connection: Connection,
     emulated: Vec<String>,
@@ -19,8 +16,7 @@ pub(super) struct JsonLines {
 }
 
 impl JsonLines {
-    pub(super) fn new(connection: Connection, emulated: Option<Vec<String>>) -> JsonLines {
-        let emulated = emulated.unwrap_or_else(|| EMULATED_DEFAULT.map(str::to_owned).into());
+    pub(super) fn new(connection: Connection, emulated: Vec<String>) -> JsonLines {
         JsonLines { connection, emulated, last_id: 0 }
     }
 }

@@ -79,7 +79,7 @@ fn a_truncated_reply_is_never_an_answer() {
     }
     check(b"*1\r\n$6\r\nmaster\r\n$3\r\n123\r\n", |connection| redis::Redis::new(connection, None));
     check(b"{\"id\":1,\"type\":\"ok\",\"value\":\"123\"}\n", |connection| {
-        json::JsonLines::new(connection, None)
+        json::JsonLines::new(connection, Vec::new())
     });
     let (ready, row) = (&b"Z\0\0\0\x05I"[..], b"D\0\0\0\x0d\0\x01\0\0\0\x03123");
     check(&[ready, ready, row, ready, ready].concat(), |connection| {
@@ -234,9 +234,11 @@ fn a_write_fails_only_if_it_was_definitely_rejected_and_is_never_resent() {
 #[test]
 fn a_json_server_gets_the_workloads_that_are_not_emulated() {
     let emulation: crate::op::Emulation = |_, _| Ok("emulated".into());
-    for (emulated, workload, expected) in
-        [(None, "bank", "native"), (None, "set", "emulated"), (Some(Vec::new()), "set", "native")]
-    {
+    for (emulated, workload, expected) in [
+        (vec!["set".to_owned()], "bank", "native"),
+        (vec!["set".to_owned()], "set", "emulated"),
+        (Vec::new(), "set", "native"),
+    ] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = json::JsonLines::new(Connection::to(listener.local_addr().unwrap()), emulated);
         let mut op = Op::new("read", ());

@@ -47,7 +47,7 @@ impl<'a> Definition<'a> {
 
     /// Returns the workloads that the file asks to emulate with its client's key-value calls.
     pub fn emulated_workloads(&self) -> &'a [String] {
-        self.file.client.emulate.as_deref().unwrap_or_default()
+        &self.file.client.emulate
     }
 
     /// Returns the programs of the workload with this name, if the file defines it.

@@ -239,7 +239,8 @@ pub(crate) struct ClientSpec {
     #[serde(default)]
     pub(crate) options: BTreeMap<String, String>,
     pub(crate) command: Option<Argv>,
-    pub(crate) emulate: Option<Vec<String>>,
+    #[serde(default)]
+    pub(crate) emulate: Vec<String>,
     #[serde(default)]
     pub(crate) env: BTreeMap<String, Scalar>,
 }
