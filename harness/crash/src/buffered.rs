@@ -12,16 +12,25 @@ use crate::restart::{Recovered, Restart};
 /// The last step, together with any summary, is assumed to print no more lines than this.
 const LAST_LINES_MAX: usize = 16;
 
-/// Returns whether all lines arrived at once, although they acknowledge several steps.
+/// A busy machine delays a line now and then. A buffer shows in arrivals of at least so many lines on average.
+const BUFFERED_LINES_MIN: usize = 4;
+
+/// Returns whether the lines arrived at once or in a few batches, of which the first acknowledges several steps.
 pub(super) fn has_held_lines_back(
     runner: &Runner<'_>,
     recording: &Recording,
     timeout: Duration,
 ) -> anyhow::Result<bool> {
     let Recording { journal, history, script, .. } = recording;
-    let lines = history.acknowledged(u64::MAX);
-    let arrival = journal.entries().partition_point(|entry| history.acknowledged(entry.time_ns) == 0);
-    if lines < 2 || history.acknowledged(journal.time_ns(arrival)) < lines {
+    let all_lines = history.acknowledged(u64::MAX);
+    let mut totals =
+        Vec::from_iter(journal.entries().iter().map(|entry| history.acknowledged(entry.time_ns)));
+    let arrival = totals.partition_point(|total| *total == 0);
+    totals.push(all_lines);
+    let lines = totals[arrival];
+    totals.dedup();
+    let batches = totals.iter().filter(|total| **total > 0).count();
+    if lines < 2 || (batches > 1 && all_lines < BUFFERED_LINES_MIN * batches) {
         return Ok(false);
     }
     let accepts = |point: usize, lines: usize| {

@@ -12,6 +12,7 @@ use ordeal_lab::disk::image::Image;
 use ordeal_lab::machine::{Confinement, Outside};
 use ordeal_lab::{Lab, LabKind};
 use ordeal_output::interrupt::Interrupt;
+use ordeal_output::problem::Problem;
 use ordeal_system::System;
 use ordeal_workload::recovery::Driver;
 use ordeal_workload::registry;
@@ -91,6 +92,9 @@ impl<'a> Node<'a> {
         ready_timeout: Option<Duration>,
     ) -> anyhow::Result<Life> {
         let server = self.prepare(ready_timeout.unwrap_or(FIRST_START_TIME_MAX))?;
+        if let Some(reporting) = self.system().reporting() {
+            reporting.reset_fixed_outlet(&self.driver.dir)?;
+        }
         let image = self.without_lock_files(image);
         let disk = image.mount(&server.cluster.data_dir(NODE), ready_timeout.is_none())?;
         self.confinement.watch(&disk)?;
@@ -99,6 +103,11 @@ impl<'a> Node<'a> {
             disk.record(Box::new(move |change, call, time| sink.append(change, call, time)));
         }
         Ok(Life { server, disk, recording: journal.map(|journal| (journal, image)) })
+    }
+
+    /// Returns the first of the server's own assertions that has failed since its disk was mounted.
+    pub(super) fn failed_assertion(&self) -> Option<Problem> {
+        Some(self.system().reporting()?.first_failure()?.problem())
     }
 
     pub(super) fn without_lock_files(&self, mut image: Image) -> Image {

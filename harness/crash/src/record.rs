@@ -98,7 +98,7 @@ pub(super) fn record(
         journal.note_write_back(|| life.disk.write_back());
         journal.mark(SHUTDOWN);
         life.server.cluster.stop();
-        Ok((script, booted_ns, crash))
+        Ok((script, booted_ns, crash.or_else(|| node.failed_assertion())))
     })?;
     let log = life.server.output();
     let mut journal = life.end()?.expect("this life is recorded");

@@ -95,6 +95,12 @@ impl Node<'_> {
         if let Recovered::Invalid(problem) = outcome {
             outcome = Recovered::Invalid(problem.with_output(last_lines(&log)).into());
         }
+        // An assertion may explain an exit, but a wrong answer is the graver finding.
+        if !outcome.is_anomaly()
+            && let Some(problem) = self.failed_assertion()
+        {
+            outcome = Recovered::Invalid(problem.into());
+        }
         self.system().check_protocol()?;
         let has_other_command = bootstrap && life.server.has_bootstrap_command();
         let journal = life.end()?;

@@ -7,7 +7,7 @@ use ordeal_base::latch::Latch;
 use ordeal_base::threads::Lock;
 use ordeal_cluster::observe::Hub;
 use ordeal_history::display::moment;
-use ordeal_output::problem::{Problem, ProblemKind};
+use ordeal_output::problem::Problem;
 use ordeal_results::artifacts::Coverage;
 use ordeal_system::sdk::Collector;
 use ordeal_system::{Assertion, AssertionFailure};
@@ -61,13 +61,10 @@ impl<'a> AssertionWatch<'a> {
     }
 }
 
-/// The message is the same whenever an assertion fails, so that a night can group by it.
+/// Returns the problem of an assertion, with the details of its failure.
 pub(super) fn failed_assertion(assertion: &Assertion, failure: &AssertionFailure) -> Problem {
-    let (Assertion { kind, message, location, .. }, AssertionFailure { at_ns, source, details }) =
-        (assertion, failure);
-    let verb = if kind == "unreachable" { "unreachable code was reached" } else { "assertion failed" };
-    let location = if location.is_empty() { String::new() } else { format!(" ({location})") };
+    let AssertionFailure { at_ns, source, details } = failure;
     let details = if details.is_empty() || details == "{}" { String::new() } else { format!("{details}, ") };
-    let problem = Problem::new(ProblemKind::Assertion, format!("{verb}: {message}{location}"));
-    Problem { at_ns: Some(*at_ns), ..problem }.quoting(&format!("{details}in {source} at {}", moment(*at_ns)))
+    let problem = Problem { at_ns: Some(*at_ns), ..assertion.problem() };
+    problem.quoting(&format!("{details}in {source} at {}", moment(*at_ns)))
 }

@@ -76,6 +76,11 @@ fn acknowledgements_that_a_buffer_held_back_earn_no_pass() {
     result(crash_test(&example, [SETUP, &format!("{run}; sync ."), check], "--json"), 10);
     let unknown = result(crash_test(&example, [SETUP, &buffered, check], "--json"), 11);
     assert_eq!(unknown["weak"][0]["kind"], "no-writes-at-risk", "{unknown}");
+    // A filter passes them on in a few batches.
+    let steps =
+        "for n in $(seq 1 24); do echo $n >>log; printf '%d %0400d\\n' $n 0; sync log; done | grep . | cat";
+    let has_each = r#"while read n _; do grep -qx "$n" log || exit 1; done"#;
+    result(crash_test(&example, [":>log", steps, has_each], "--json"), 11);
     // The lines of a summary acknowledge one step.
     let summary = "echo 1 >new; sync new; mv new f; sync .; printf '0\\n1\\n1\\n'";
     result(crash_test(&example, [SETUP, summary, check], "--json"), 0);

@@ -124,13 +124,11 @@ impl Programs<'_> {
         bootstrap: bool,
     ) -> anyhow::Result<Vec<NodeProcess>> {
         let mut processes = self.captures.explain_missing_value(self.node_processes(place, bootstrap))?;
-        if let Ok(collector) = self.reporting.collector() {
-            for process in &mut processes {
-                if let Some(outlet) =
-                    collector.open(&place.node.to_string(), self.layout.label(place.node), true)?
-                {
-                    process.report_to(&outlet, false);
-                }
+        for process in &mut processes {
+            if let Some(outlet) =
+                self.reporting.outlet(&place.node.to_string(), self.layout.label(place.node))?
+            {
+                process.report_to(&outlet, false);
             }
         }
         processes.iter_mut().try_for_each(|process| self.provide_effects_file(place.node, process))?;

@@ -27,6 +27,7 @@ use ordeal_base::text::printable;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::nanos;
 use ordeal_lab::machine::{Mount, OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE, SDK_LIBRARY};
+use ordeal_output::problem::{Problem, ProblemKind};
 use serde::{Deserialize, Serialize};
 
 use self::append_only::AppendOnly;
@@ -185,6 +186,15 @@ impl Assertions {
 impl Assertion {
     /// Starts the name of each of [`Assertions::situations`].
     pub const SITUATION_PREFIX: &str = "assertion ";
+
+    /// Returns the problem that its failure is. The message is always the same, so that a night can group by it.
+    #[must_use]
+    pub fn problem(&self) -> Problem {
+        let Assertion { kind, message, location, .. } = self;
+        let verb = if kind == "unreachable" { "unreachable code was reached" } else { "assertion failed" };
+        let location = if location.is_empty() { String::new() } else { format!(" ({location})") };
+        Problem::new(ProblemKind::Assertion, format!("{verb}: {message}{location}"))
+    }
 
     fn situation(&self) -> String {
         format!("{}{}: {}", Assertion::SITUATION_PREFIX, self.kind, self.message)
@@ -370,6 +380,10 @@ impl Source {
 }
 
 impl Outlet {
+    fn fixed(parent: &Path) -> Outlet {
+        Outlet { id: 0, parent: parent.to_owned(), append_only: None }
+    }
+
     pub fn dir(&self) -> PathBuf {
         self.parent.join(self.id.to_string())
     }
