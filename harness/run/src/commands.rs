@@ -261,7 +261,7 @@ fn try_template(
     }
     let stopped = clients.stop(&|| false)?;
     if stopped.has_final_reads() {
-        stopped.finish(&[], &|| false)?;
+        stopped.finish(&[], Duration::ZERO, &|| false)?;
     }
     let analysis = checker.check(&history).context("check the history")?;
     let output = String::from_iter(analysis.explanation.iter().flat_map(|line| ["\n  ", line]));

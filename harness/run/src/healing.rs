@@ -19,7 +19,7 @@ use ordeal_workload::{Stopped, Tally};
 use crate::nemesis::FaultDriver;
 use crate::nemesis::admin::Pending;
 use crate::nemesis::schedule::heal;
-use crate::recovery::Check;
+use crate::recovery::{Check, stall_limit};
 use crate::request::AfterFailure;
 use crate::state::RunState;
 
@@ -27,6 +27,8 @@ use crate::state::RunState;
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(10);
 /// How long the final reads may go unanswered in a cluster that is not known to serve.
 const UNRECOVERED_SILENCE_MAX: Duration = Duration::from_secs(4);
+/// How long the final reads may wait in a run whose violation has settled its result.
+const SETTLED_READ_LIMIT: Duration = Duration::from_secs(10);
 /// The pause between probes.
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -123,8 +125,17 @@ impl Healing<'_> {
             since.elapsed() >= UNRECOVERED_SILENCE_MAX
         };
         self.cluster.supervisor().waits().during("the final reads", || {
-            clients.finish(&down_for_good(self.cluster), &|| give_up() || is_over())
+            clients.finish(&down_for_good(self.cluster), self.read_limit(), &|| give_up() || is_over())
         })
+    }
+
+    /// Returns how long the final reads wait for an answer, and for the replicas to agree.
+    pub(super) fn read_limit(&self) -> Duration {
+        let run = self.run;
+        if run.monitor.violation_seen().is_some() && run.spec.guidance.after_failure != AfterFailure::Finish {
+            return SETTLED_READ_LIMIT;
+        }
+        stall_limit(run, self.cluster)
     }
 
     /// Gives a system whose recovery cannot be probed the time that it has declared.

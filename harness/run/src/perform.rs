@@ -273,10 +273,9 @@ impl Run<'_> {
         self.transport.await_service(cluster, &supervise_until_over)?;
         session.phase("final reads")?;
         let (completed_before, ..) = tally.counts();
-        stats.keys_unread = cluster
-            .supervisor()
-            .waits()
-            .during("the final reads", || stopped.finish(&down_for_good(cluster), &supervise_until_over))?;
+        stats.keys_unread = cluster.supervisor().waits().during("the final reads", || {
+            stopped.finish(&down_for_good(cluster), healing.read_limit(), &supervise_until_over)
+        })?;
         let jobs = JobWaits { run, cluster };
         if !jobs.await_rest(&is_over)? || is_over() {
             return Ok(());

@@ -19,10 +19,7 @@ use super::workers::Worker;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A node that answers no read for this long serves none, like the standby of many systems.
 const NODE_SILENCE_MAX: Duration = Duration::from_secs(3);
-/// The same for the cluster as a whole.
-const CLUSTER_SILENCE_MAX: Duration = Duration::from_secs(30);
-/// How long replicas may take to converge, and the pause between two rounds.
-const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(10);
+/// The pause between two rounds of reads, while replicas disagree.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// How long the reads of [`super::Generator::final_op`] are started.
 const DEPENDENT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -52,7 +49,12 @@ pub fn final_reads(
 }
 
 impl Stopped for Vec<Worker> {
-    fn finish(mut self: Box<Self>, down: &[NodeId], give_up: GiveUp<'_>) -> anyhow::Result<usize> {
+    fn finish(
+        mut self: Box<Self>,
+        down: &[NodeId],
+        limit: Duration,
+        give_up: GiveUp<'_>,
+    ) -> anyhow::Result<usize> {
         let Some(first) = self.first() else { return Ok(0) };
         let reads = first.part.final_reads()?;
         let readers = (reads.len() / READS_PER_READER).clamp(READERS_PER_NODE_MIN, READERS_PER_NODE_MAX);
@@ -80,13 +82,12 @@ impl Stopped for Vec<Worker> {
                 unread.extend(pending.iter().filter(|at| of(**at).next().is_none()));
             }
             pending.retain(|&at| of(at).min() != of(at).max());
-            if pending.is_empty() || since.get_or_insert_with(Instant::now).elapsed() >= CONVERGENCE_TIME_MAX
-            {
+            if pending.is_empty() || since.get_or_insert_with(Instant::now).elapsed() >= limit {
                 break;
             }
             std::thread::sleep(ROUND_PAUSE);
         }
-        let answered = read(&mut self, &reads, &unread, CLUSTER_SILENCE_MAX, give_up)?;
+        let answered = read(&mut self, &reads, &unread, limit, give_up)?;
         let since = Instant::now();
         concurrently(self.iter_mut(), |worker| {
             while let Some((op, pause)) = worker.part.final_op(worker.number)?

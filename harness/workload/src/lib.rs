@@ -222,8 +222,13 @@ pub trait Stopped {
     }
 
     /// Performs the final reads, except on the nodes that are `down` for good. Returns the number that no node answered.
-    fn finish(self: Box<Self>, down: &[NodeId], give_up: &(dyn Fn() -> bool + Sync))
-    -> anyhow::Result<usize>;
+    /// The cluster gets `limit` to answer, and as long for its replicas to agree.
+    fn finish(
+        self: Box<Self>,
+        down: &[NodeId],
+        limit: Duration,
+        give_up: &(dyn Fn() -> bool + Sync),
+    ) -> anyhow::Result<usize>;
 }
 
 /// The address of each node.

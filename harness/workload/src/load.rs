@@ -71,9 +71,10 @@ impl Stopped for Vec<Box<dyn Stopped>> {
     fn finish(
         self: Box<Self>,
         down: &[NodeId],
+        limit: Duration,
         give_up: &(dyn Fn() -> bool + Sync),
     ) -> anyhow::Result<usize> {
-        self.into_iter().map(|clients| clients.finish(down, give_up)).sum()
+        self.into_iter().map(|clients| clients.finish(down, limit, give_up)).sum()
     }
 }
 
@@ -114,7 +115,8 @@ pub fn trial(
     }
     let completed = completed();
     let stopped = Clients::stop(workers, &is_broken)?;
-    let unread = stopped.finish(&[], &|| is_broken() || since.elapsed() > 2 * TRIAL_TIME_MAX)?;
+    let unread =
+        stopped.finish(&[], TRIAL_TIME_MAX, &|| is_broken() || since.elapsed() > 2 * TRIAL_TIME_MAX)?;
     system.check_protocol()?;
     let promised = promised.iter().copied().filter(|model| entry.takes(model)).collect();
     let recording = Recording::new(path, entry.is_key_value(), promised, Budget::default());

@@ -81,6 +81,9 @@ pub struct Concluded {
     pub packets: Option<Window>,
 }
 
+/// Only a wait that has run out shows that replicas disagree for good.
+const REPAIR_WAIT: &str = "the replicas had a limited time to agree; if they repair more slowly, raise `recovery_timeout` in the system file";
+
 /// The limits of a packet diagram that stays readable.
 const PACKETS_MAX: usize = 150;
 const PACKETS_REACH_NS: u64 = 250_000_000;
@@ -152,6 +155,9 @@ pub fn conclude(
     // If set-up failed, warnings about faults that never happened would only be noise.
     if !check.history.operations.is_empty() || !has(&conclusion.problems, Cause::SetUp) {
         summary.warnings = run_warnings(&check, &events, &summary.faults, &kinds);
+    }
+    if check.counts.contains_key(words::DIVERGENT) && !dir.is_routed() {
+        summary.warnings.push(REPAIR_WAIT.to_owned());
     }
     summary.warnings.splice(..0, warnings.iter().map(Warning::sentence));
     summary.availability = unavailability.map(Availability::of);

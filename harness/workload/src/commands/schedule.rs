@@ -144,6 +144,7 @@ impl Stopped for CommandClients {
     fn finish(
         mut self: Box<Self>,
         _: &[NodeId],
+        _: Duration,
         give_up: &(dyn Fn() -> bool + Sync),
     ) -> anyhow::Result<usize> {
         let (shared, since) = (Arc::clone(&self.shared), Instant::now());

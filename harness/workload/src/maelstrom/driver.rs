@@ -153,6 +153,7 @@ impl Stopped for Driver {
     fn finish(
         mut self: Box<Self>,
         _: &[NodeId],
+        _: Duration,
         give_up: &(dyn Fn() -> bool + Sync),
     ) -> anyhow::Result<usize> {
         let reads = self.part.final_reads()?;
