@@ -38,6 +38,8 @@ pub(super) struct NodeLog {
     rotated: u64,
     /// The offset of the node's last start.
     start: u64,
+    /// The offset at which it was last asked to stop.
+    stop: u64,
     /// They are masked when they are read, by which time set-up may have captured a value in them.
     last: VecDeque<Foreign>,
     stream: Stream,
@@ -59,6 +61,7 @@ impl NodeLog {
             stamp_ns: None,
             rotated: 0,
             start,
+            stop: start,
             last: VecDeque::new(),
             stream: Stream::default(),
         })
@@ -74,9 +77,16 @@ impl NodeLog {
 
     /// Returns the output since the last start, or since the last rotation.
     pub(super) fn since_start(&self) -> String {
-        let bytes = std::fs::read(self.log.path()).unwrap_or_default();
-        let recent = usize::try_from(self.start).ok().and_then(|start| bytes.get(start..));
-        String::from_utf8_lossy(recent.unwrap_or_default()).into_owned()
+        self.since(self.start)
+    }
+
+    pub(super) fn mark_stop(&mut self) {
+        self.stop = self.log.bytes();
+    }
+
+    /// Returns the output since [`Self::mark_stop`], or since the last rotation.
+    pub(super) fn since_stop(&self) -> String {
+        self.since(self.stop)
     }
 
     /// Writes a marker line.
@@ -109,6 +119,12 @@ impl NodeLog {
         stack_trace::summary(&self.since_start())
     }
 
+    fn since(&self, offset: u64) -> String {
+        let bytes = std::fs::read(self.log.path()).unwrap_or_default();
+        let recent = usize::try_from(offset).ok().and_then(|offset| bytes.get(offset..));
+        String::from_utf8_lossy(recent.unwrap_or_default()).into_owned()
+    }
+
     fn write_output(&mut self, piece: &[u8], is_last: bool) -> io::Result<()> {
         let mut stream = std::mem::take(&mut self.stream);
         let written = stream.write(piece, is_last, |masked| self.write(masked));
@@ -139,6 +155,7 @@ impl NodeLog {
         self.times.rotate()?;
         self.rotated += bytes;
         self.start = 0;
+        self.stop = 0;
         self.stamp_ns = None;
         self.times.append(format!("{TIMES_HEADER} {}\n", self.rotated).as_bytes())
     }

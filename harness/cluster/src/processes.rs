@@ -76,6 +76,11 @@ impl Processes {
         self.all().values().flat_map(|process| process.crashes()).collect()
     }
 
+    /// Describes each exit that a fault has excused, or that the user has accepted.
+    pub fn excused_exits(&self) -> Vec<String> {
+        self.all().values().flat_map(|process| process.excused_exits()).collect()
+    }
+
     /// Returns the node and the cause of each of the [`crashes`](Self::crashes).
     #[must_use]
     pub fn crashed(&self) -> Vec<(NodeId, String)> {

@@ -16,6 +16,7 @@ pub mod corruption;
 pub mod directory;
 pub mod disk;
 pub mod exec;
+pub mod exit_watch;
 pub mod image;
 pub mod limits;
 pub mod machine;

@@ -3,6 +3,7 @@
 //!
 //! Once a session exists, errors become problems. Whatever was recorded is always checked.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -30,7 +31,7 @@ use ordeal_results::artifacts::{
     Coverage, Event, EventLog, RunDir, RunResult, RunsDir, Warning, named_problem, spans, withheld,
 };
 use ordeal_results::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
-use ordeal_results::verdict::{RunFacts, conclude, histories, speed};
+use ordeal_results::verdict::{RunFacts, conclude, dead_threads, histories, speed};
 use ordeal_system::{Diagnostic, System};
 use ordeal_workload::registry::Entry;
 
@@ -149,7 +150,10 @@ impl<'a> Session<'a> {
         if let Some(keep_up) = &self.keep_up
             && keep_up.is_due(self)
         {
-            self.checks().hold(Check::Crashes, format!("{nodes} watched from start to end, and left up"));
+            self.checks().hold(
+                Check::Crashes,
+                format!("{nodes} watched from start to end, and left up{}", excused_exits(&cluster)),
+            );
             keep_up.keep(cluster);
             return Ok(());
         }
@@ -157,7 +161,8 @@ impl<'a> Session<'a> {
         cluster.stop();
         // A node may also panic while it shuts down.
         self.report_crashes(&cluster);
-        self.checks().hold(Check::Crashes, format!("{nodes} watched from start to stop"));
+        self.checks()
+            .hold(Check::Crashes, format!("{nodes} watched from start to stop{}", excused_exits(&cluster)));
         cluster.disks().close()
     }
 
@@ -171,6 +176,7 @@ impl<'a> Session<'a> {
         if self.interrupt.is_requested() {
             self.report(Problem::new(ProblemKind::Interrupted, "interrupted"));
         }
+        self.report_dead_threads();
         self.report_error(self.phase("check"));
         let synced = self.recorder.sync().map_err(Into::into);
         facts.broke_off = synced.is_err();
@@ -236,6 +242,19 @@ impl<'a> Session<'a> {
             Err(error) => self.screen.say(&error.to_string()),
         }
         Ok(concluded.result)
+    }
+
+    fn report_dead_threads(&self) {
+        // Maelstrom passes such a node, which has no file in which to accept it.
+        let is_routed = self.dir.is_routed();
+        let is_accepted = |error: &str| is_routed || self.system.is_accepted_crash(error);
+        let found = dead_threads::find(&self.dir, &self.dir.read_events().unwrap_or_default(), &is_accepted);
+        for problem in found.crashes {
+            self.report(problem);
+        }
+        for warning in found.excused {
+            self.warn(warning);
+        }
     }
 
     /// Takes out the files of other programs that hold secrets. What the nodes of a passing run have left is no evidence.
@@ -391,4 +410,19 @@ impl<'a> Session<'a> {
     pub(crate) fn has_problems(&self) -> bool {
         !self.problems.locked().is_empty()
     }
+}
+
+/// Lists the exits that were no crashes, as the end of a sentence.
+fn excused_exits(cluster: &Cluster) -> String {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for exit in cluster.processes().excused_exits() {
+        *counts.entry(exit).or_default() += 1;
+    }
+    if counts.is_empty() {
+        return String::new();
+    }
+    let exits = Vec::from_iter(
+        counts.into_iter().map(|(exit, count)| format!("{} of {exit}", counted(count, "exit"))),
+    );
+    format!("; excused: {}", exits.join(", "))
 }

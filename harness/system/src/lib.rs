@@ -17,6 +17,7 @@ mod diagnostic;
 pub mod faults;
 pub mod file;
 mod hosting;
+pub mod injected_error;
 pub mod maelstrom;
 pub mod op;
 pub mod python;
@@ -110,6 +111,11 @@ pub trait System: Send + Sync {
 
     /// Returns whether a line of a node's output means that it has crashed.
     fn is_crash_line(&self, _line: &str) -> bool {
+        false
+    }
+
+    /// Returns whether the user has accepted the death of a process or a thread that ends with this message.
+    fn is_accepted_crash(&self, _message: &str) -> bool {
         false
     }
 

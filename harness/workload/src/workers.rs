@@ -352,6 +352,11 @@ impl Worker {
             self.observers.note_latency(&op, &completion, sent);
             let node = self.client.node().or(self.role.node());
             self.observers.note_completed(self.number, &op, &completion, node);
+            if op.has_written(&completion)
+                && let Some((hub, node)) = self.observers.hub.get().zip(node)
+            {
+                hub.wrote(node, sent);
+            }
             let next = self.part.complete(self.number, &op, &completion)?;
             let Some(next) = next.filter(|_| should_continue()) else { return Ok(completion) };
             op = next;

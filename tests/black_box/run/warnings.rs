@@ -42,6 +42,7 @@ const SYSTEM: &str = r#"
 name = "files"
 workloads = ["register"]
 ports = { client = 4000 }
+accepted_crashes = ["KeyError"]
 defaults = { nodes = 2, clients = 3, rate = 90, op-timeout = "10s" }
 client.command = ["python3", "{{ here }}/client.py", "{{ here }}", "{{ name }}"]
 process = [{ command = ["python3", "{{ here }}/server.py", "{{ here }}", "{{ name }}", "{{ ip }}"] }]

@@ -111,6 +111,8 @@ struct Node {
     /// The end of that time for its latest start, on the clock of file times. It outlasts the process.
     warm_since: Option<SystemTime>,
     leads: Option<bool>,
+    /// When the latest write was sent that its current start has acknowledged.
+    last_write_sent: Option<Instant>,
     last_call: u32,
     exits: u64,
 }
@@ -149,6 +151,17 @@ impl Hub {
             state.nodes.entry(node).or_default().note_answer();
         }
         state.observe((self.clock)(), node, kind, &[text, text]);
+    }
+
+    /// Notes that a node has acknowledged a write, which was `sent` at this time.
+    pub fn wrote(&self, node: NodeId, sent: Instant) {
+        let mut state = self.state.locked();
+        let last = &mut state.nodes.entry(node).or_default().last_write_sent;
+        *last = Some(sent).max(*last);
+    }
+
+    pub(crate) fn last_write_sent(&self, node: NodeId) -> Option<Instant> {
+        self.state.locked().nodes.get(&node)?.last_write_sent
     }
 
     pub fn started(&self, node: NodeId) {

@@ -21,6 +21,8 @@ pub(super) struct Life {
     pub(super) generation: u64,
     /// Unexpected exits, oldest first.
     pub(super) crashes: Vec<Crash>,
+    /// Describes each exit that would have been a crash without a fault, or without the user's acceptance.
+    pub(super) excused: Vec<String>,
     /// How long each of the latest starts lasted, as far back as all of them ended in a crash.
     pub(super) crashed_after: Vec<Duration>,
     /// How long the latest start lasted that has ended, if the node exited by itself and that was no crash.
@@ -139,9 +141,26 @@ impl Life {
             || self.current.allowances_now().next().is_some()
             || allowed_until.is_some_and(|until| Instant::now() < until)
     }
+
+    /// Returns whether only faults that have ended could excuse an exit, and the node has since taken a write, the last of
+    /// which was sent at this time.
+    pub(super) fn has_outlived_faults(&self, last_write_sent: Option<Instant>) -> bool {
+        let Incarnation { may_refuse, allowances, withdrawn, .. } = &self.current;
+        let is_allowed_anyway = self.corrupted
+            || *may_refuse
+            || !allowances.is_empty()
+            || withdrawn.contains_key(&ExitAllowance::Restarts);
+        !is_allowed_anyway && withdrawn.values().all(|ended| last_write_sent > Some(*ended))
+    }
 }
 
 impl Incarnation {
+    /// Returns whether a disk or resource fault has hit this start.
+    pub(super) fn has_met_fault(&self) -> bool {
+        let is_fault = |it: &ExitAllowance| !matches!(it, ExitAllowance::Discarded | ExitAllowance::Restarts);
+        self.allowances.iter().chain(self.withdrawn.keys()).any(is_fault)
+    }
+
     /// Returns the allowances that cover an exit which ends now.
     pub(super) fn allowances_now(&self) -> impl Iterator<Item = ExitAllowance> {
         let recent = self.withdrawn.iter().filter(|(_, at)| at.elapsed() < EXIT_LAG_MAX);

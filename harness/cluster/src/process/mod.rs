@@ -3,6 +3,8 @@
 //! A node lives and dies as a unit: when one of the processes that the harness started exits, the rest are
 //! killed. Only a fault can take one away and bring it back (`single`).
 
+mod descendants;
+mod excuse;
 mod life;
 mod single;
 
@@ -24,7 +26,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_lab::router::{Router, Supervisor};
 use ordeal_lab::tracer::{Tracer, has_exited};
 use ordeal_output::secrets;
-use ordeal_system::{FatalSignal, System};
+use ordeal_system::{FatalSignal, System, injected_error};
 
 pub(super) use self::life::ExitAllowance;
 use self::life::{Incarnation, Life};
@@ -92,6 +94,7 @@ impl Process {
             state: NodeState::Down,
             generation: 0,
             crashes: Vec::new(),
+            excused: Vec::new(),
             crashed_after: Vec::new(),
             exited_after: Duration::ZERO,
             corrupted: false,
@@ -137,6 +140,10 @@ impl Process {
 
     pub(super) fn crashes(&self) -> Vec<Crash> {
         self.life.locked().crashes.clone()
+    }
+
+    pub(super) fn excused_exits(&self) -> Vec<String> {
+        self.life.locked().excused.clone()
     }
 
     pub(super) fn observe(&self) -> Observation {
@@ -195,9 +202,13 @@ impl Process {
         if let Some(files) = files {
             self.follow(files, stopped, watchers.open)?;
         }
+        let (has_workers, workers_ended) = mpsc::channel();
+        if self.tree.is_some() {
+            self.watch_descendants(life.generation, workers_ended)?;
+        }
         self.thread("reap", move || {
             let first = this.await_exit(&exits);
-            drop(running);
+            drop((running, has_workers));
             let _ = drained.recv_timeout(DRAIN_TIME_MAX);
             on_end();
             this.reap(None, first);
@@ -272,6 +283,7 @@ impl Process {
         // An external system's shutdown that has to be forced is still a shutdown.
         if self.tree.is_none() || life.current.requested_signal.is_none() {
             life.current.requested_signal = Some(signal);
+            self.log.locked().mark_stop();
         }
         if self.signal_locked(&mut life, signal).is_err() {
             return life.current.ended;
@@ -285,6 +297,7 @@ impl Process {
         let mut life = self.life.locked();
         let NodeState::Up { pid } = life.state else { return None };
         life.current.requested_signal = Some(Signal::SIGTERM);
+        self.log.locked().mark_stop();
         for (index, &root) in life.current.roots.iter().enumerate() {
             // It may have just exited.
             let _ = kill(Pid::from_raw(root), signals.get(index).copied().unwrap_or(Signal::SIGTERM));
@@ -417,10 +430,7 @@ impl Process {
     /// Returns the end of the node's output, to be appended to an error message. A headline shows only the last
     /// line, so that sums up a stack trace.
     pub(super) fn log_tail(&self) -> String {
-        let log = self.log.locked();
-        let mut lines = log.tail();
-        lines.extend(log.trace());
-        quote_tail(&lines.join("\n"))
+        quote_tail(&self.last_lines().join("\n"))
     }
 
     /// Like `log_tail`, but shorter: the summary of a stack trace, or the lines from the last `error:` on.
@@ -572,10 +582,10 @@ impl Process {
                 life.crashes.push(Crash::from_line(self.node, cause, Source::CorruptionLine));
             }
         }
-        if self.system.is_crash_line(line) {
+        if self.is_unaccepted_crash_line(line) {
             let mut life = self.life.locked();
             let is_stopping = life.current.requested_signal == Some(Signal::SIGTERM);
-            if !life.is_exit_allowed() && !is_stopping && life.current.crash.is_none() {
+            if !self.is_excused_by_fault(&life) && !is_stopping && life.current.crash.is_none() {
                 let cause = format!("its log matches a crash pattern: {}", printable(&secrets::mask(line)));
                 life.crash(self.node, &cause).source = Source::CrashLine;
             }
@@ -583,6 +593,37 @@ impl Process {
         if let Some(signal) = FatalSignal::of_line(line).filter(|signal| !self.accepts(*signal)) {
             self.life.locked().crash(self.node, &format!("its log reports {signal}")).signal = Some(signal);
         }
+    }
+
+    fn is_unaccepted_crash_line(&self, line: &str) -> bool {
+        self.system.is_crash_line(line) && !self.system.is_accepted_crash(line)
+    }
+
+    /// A fault that has ended explains nothing once the node has worked again, unless its last lines name that error.
+    fn is_excused_by_fault(&self, life: &Life) -> bool {
+        if !life.is_exit_allowed() {
+            return false;
+        }
+        if self.tree.is_none() || !life.has_outlived_faults(self.hub.last_write_sent(self.node)) {
+            return true;
+        }
+        injected_error::is_reported_in(&self.last_lines().join("\n"))
+    }
+
+    /// Returns whether the user has accepted the line that explains an exit.
+    fn is_accepted_exit(&self, cause: &str) -> bool {
+        let mut crash = Crash::new(self.node, cause.to_owned());
+        crash.last_lines = self.log.locked().tail();
+        crash.set_output(&self.output());
+        crash.problem().output.iter().any(|line| self.system.is_accepted_crash(line))
+    }
+
+    /// Returns the end of the node's output, and then the summary of its stack trace.
+    fn last_lines(&self) -> Vec<String> {
+        let log = self.log.locked();
+        let mut lines = log.tail();
+        lines.extend(log.trace());
+        lines
     }
 
     fn accepts(&self, signal: FatalSignal) -> bool {
@@ -618,6 +659,11 @@ impl Process {
         let statuses: Vec<_> = children.iter_mut().map(|child| child.wait().ok()).collect();
         let status = statuses[first];
         let cause = status.map_or_else(|| "unknown exit status".to_owned(), describe);
+        // These need the output without the marker, and what the hub knows of this start.
+        let is_allowed = self.is_excused_by_fault(&life);
+        let is_stopping = self.tree.is_some() && life.current.requested_signal == Some(Signal::SIGTERM);
+        let has_crashed_at_stop =
+            is_stopping && status.is_some_and(|status| self.has_crashed_at_stop(status));
         self.note(&format!("has ended: {cause}"));
         let was_starting = self.hub.is_starting(self.node);
         self.hub.exited(self.node);
@@ -631,8 +677,16 @@ impl Process {
         let has_code = status.is_some_and(|status| status.code().is_some());
         let mut signals = statuses.iter().flatten().filter_map(|status| FatalSignal::of_status(*status));
         let signal = signals.find(|signal| !self.accepts(*signal));
-        let is_excused = life.is_exit_allowed() && (has_code || may_abort) && life.current.crash.is_none();
-        if signal.is_none() && (is_requested || is_excused) {
+        let is_excused = is_allowed && (has_code || may_abort) && life.current.crash.is_none();
+        let is_clean_stop = is_requested && !has_crashed_at_stop;
+        let is_accepted =
+            !is_clean_stop && !is_excused && life.current.crash.is_none() && self.is_accepted_exit(&cause);
+        if signal.is_none() && (is_clean_stop || is_excused || is_accepted) {
+            if is_accepted {
+                life.excused.push(format!("{} ({cause}, accepted)", self.node));
+            } else if !is_clean_stop && life.current.has_met_fault() {
+                life.excused.push(format!("{} ({cause}, after a disk or resource fault)", self.node));
+            }
             life.current.failed_stop = !is_requested && !life.current.may_refuse && !life.corrupted;
             life.crashed_after.clear();
             let uptime = life.current.started.map(|at| at.elapsed());
@@ -655,6 +709,11 @@ impl Process {
             life.state = NodeState::Crashed { how: cause, stderr_tail: self.log.locked().tail() };
         }
         self.changed.notify_all();
+    }
+
+    fn has_crashed_at_stop(&self, status: ExitStatus) -> bool {
+        let output = self.log.locked().since_stop();
+        excuse::has_crashed_at_stop(status, &output, |line| self.system.is_crash_line(line))
     }
 
     /// Writes a marker line into the log. `event` follows the node's name.

@@ -1,6 +1,7 @@
 //! The system calls of seccomp's user notifications.
 //!
-//! The crates that cover notifications need libseccomp, so the calls are made here.
+//! The crates that cover notifications need libseccomp, so the calls are made here. So is the one that reads how a
+//! process has ended from its pidfd, which no safe crate has.
 
 #![expect(unsafe_code, reason = "no safe crate without a C library covers notifications")]
 
@@ -21,6 +22,18 @@ nix::ioctl_readwrite!(receive_notification, b'!', 0, seccomp_notif);
 nix::ioctl_readwrite!(send_response, b'!', 1, seccomp_notif_resp);
 nix::ioctl_write_ptr!(check_id, b'!', 2, u64);
 nix::ioctl_write_ptr!(add_descriptor, b'!', 3, seccomp_notif_addfd);
+nix::ioctl_readwrite!(get_process_info, 0xFF, 11, libc::pidfd_info);
+
+/// Returns the wait status of a process that has been reaped, if the kernel keeps that.
+pub(crate) fn wait_status(pidfd: BorrowedFd<'_>) -> Option<i32> {
+    let wanted = u64::from(libc::PIDFD_INFO_EXIT);
+    // SAFETY: The struct has only integers.
+    let mut info: libc::pidfd_info = unsafe { std::mem::zeroed() };
+    info.mask = wanted;
+    // SAFETY: The request has the size of `info`, and the kernel writes no more than that.
+    unsafe { get_process_info(pidfd.as_raw_fd(), &raw mut info) }.ok()?;
+    if info.mask & wanted == 0 { None } else { Some(info.exit_code) }
+}
 
 /// Receives the calls of a process and its descendants.
 #[derive(Debug)]

@@ -11,5 +11,5 @@ mod listener;
 mod server;
 
 pub(crate) use self::filter::{Condition, Rule};
-pub(crate) use self::listener::{Answer, Listener, Notification};
+pub(crate) use self::listener::{Answer, Listener, Notification, wait_status};
 pub(crate) use self::server::{Handler, Server, connect};

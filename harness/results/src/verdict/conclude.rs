@@ -17,7 +17,7 @@ use super::require::{Required, check_requirements};
 use super::stop::{self, SavedFile};
 use super::untested::no_effect_warning;
 use super::workload::{RunCheck, check_run};
-use super::{check as words, checks, dead_threads, kept_promise};
+use super::{check as words, checks, kept_promise};
 use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{
     Availability, Coverage, Event, FaultCount, FaultSpan, FaultUnavailability, Measure, RunDir, RunResult,
@@ -118,7 +118,7 @@ pub fn conclude(
     let mut problems = std::mem::take(&mut facts.problems);
     let mut check = check_run(dir, &spans(&events), budget, true, progress)?;
     add_kept_promise(dir, &mut check, &spans(&events), budget);
-    let warnings = detailed_warnings(dir, &events);
+    let warnings = dir.read_warnings();
     // A full disk must not hide a finding.
     let workload_error = check.record.as_ref().and_then(|record| dir.write_workload(record).err());
     let results_error = check.results.as_ref().and_then(|results| dir.write_results(results).err());
@@ -228,15 +228,6 @@ fn add_kept_promise(dir: &RunDir, check: &mut RunCheck, spans: &[FaultSpan], bud
     {
         result.strongest_kept = kept_promise::of_run(dir, result.history, budget);
     }
-}
-
-/// Adds the warnings that the logs give to those that the run has stored, and returns all.
-fn detailed_warnings(dir: &RunDir, events: &[Event]) -> Vec<Warning> {
-    for warning in dead_threads::warnings(dir, events) {
-        // A warning must not change the result, even if the disk is full.
-        let _ = dir.add_warning(warning);
-    }
-    dir.read_warnings()
 }
 
 /// Returns the availability around each fault, or `None` for a scenario, whose clients do not run

@@ -1,27 +1,38 @@
 //! Finds the threads that died of an uncaught error while their process lived on.
 //!
-//! Such a node has not crashed, but it has lost a part, such as its election timer or its compaction. A thread that takes
-//! its process with it is a crash, and one that dies while Ordeal stops the node says little. Neither is reported here.
+//! Such a node has lost a part, such as its election timer or its compaction, so that is a crash unless a fault explains it.
+//! A thread that takes its process with it, or that dies while Ordeal stops the node, is judged by that exit instead.
 
 use std::collections::VecDeque;
 
 use ordeal_base::mask;
 use ordeal_client::wire::NodeId;
 use ordeal_history::display::{moment, times};
-use ordeal_system::uncaught;
+use ordeal_output::problem::{Problem, ProblemKind, fatal_line};
+use ordeal_plan::FaultKind;
 use ordeal_system::uncaught::{HEADER_WORDS, REPORT_LINES_MAX, Uncaught};
+use ordeal_system::{injected_error, uncaught};
 
 use super::histories::phase_ns;
-use crate::artifacts::{Event, LogLine, RunDir, Warning, WarningKind, spans};
+use crate::artifacts::{Event, FaultSpan, LogLine, RunDir, Warning, WarningKind, spans};
 
 /// A process that exits within this time after a report has died of the same error.
 const SURVIVAL_NS_MIN: u64 = 1_000_000_000;
+/// A thread may need this long to die of an error that it has met at the end of a fault.
+const REPORT_LAG_NS_MAX: u64 = 2_000_000_000;
 /// The distinct errors that are reported. The first ones tend to cause the rest.
 const WARNINGS_MAX: usize = 3;
 /// The headers that are read in one log. A server may start a thread for each request.
 const HEADERS_MAX: usize = 1_000;
 /// The lines of a report that a warning keeps.
 const LOG_LINES_MAX: usize = 40;
+
+/// The dead threads of a run, one for each distinct error and the earliest first.
+pub struct DeadThreads {
+    pub crashes: Vec<Problem>,
+    /// Those that a fault explains, or that the user has accepted.
+    pub excused: Vec<Warning>,
+}
 
 /// A report in the log of a node.
 struct Death {
@@ -38,8 +49,8 @@ struct Shutdown {
     until_ns: u64,
 }
 
-/// Returns one warning for each distinct error, the earliest first.
-pub(super) fn warnings(dir: &RunDir, events: &[Event]) -> Vec<Warning> {
+/// Reads the logs of a run. `is_accepted` gets the error of a thread.
+pub fn find(dir: &RunDir, events: &[Event], is_accepted: &dyn Fn(&str) -> bool) -> DeadThreads {
     let mut deaths = Vec::new();
     for name in dir.logged_nodes() {
         if let Ok(node) = name.parse()
@@ -51,7 +62,14 @@ pub(super) fn warnings(dir: &RunDir, events: &[Event]) -> Vec<Warning> {
     let shutdowns = shutdowns(events);
     deaths.retain(|death| death.was_survived(&shutdowns));
     deaths.sort_by_key(|death| death.at_ns);
+    let faults = spans(events);
+    let (excused, crashes) = deaths
+        .into_iter()
+        .partition(|death| is_accepted(&death.report.error) || death.is_explained_by(&faults));
+    DeadThreads { crashes: by_error(crashes).iter().map(crash).collect(), excused: by_error(excused) }
+}
 
+fn by_error(deaths: Vec<Death>) -> Vec<Warning> {
     let mut groups: Vec<(String, Vec<Death>)> = Vec::new();
     for death in deaths {
         let template = mask::template(&death.report.error);
@@ -100,6 +118,19 @@ fn shutdowns(events: &[Event]) -> Vec<Shutdown> {
 }
 
 impl Death {
+    /// A disk or resource fault explains a death while it lasts, and later one that names its error.
+    fn is_explained_by(&self, faults: &[FaultSpan]) -> bool {
+        let names_error = injected_error::is_reported_in(&self.report.lines.join("\n"));
+        faults.iter().filter(|fault| fault.asked_ns() <= self.at_ns).any(|fault| {
+            match fault.kind.category() {
+                FaultKind::Disk | FaultKind::Resources => {
+                    names_error || fault.in_force(self.at_ns.saturating_sub(REPORT_LAG_NS_MAX), u64::MAX)
+                }
+                kind => kind == FaultKind::Damage,
+            }
+        })
+    }
+
     fn was_survived(&self, shutdowns: &[Shutdown]) -> bool {
         let exit_ns = self.exit_ns.unwrap_or(u64::MAX);
         match shutdowns.iter().find(|shutdown| (shutdown.from_ns..=shutdown.until_ns).contains(&exit_ns)) {
@@ -126,6 +157,19 @@ fn describe(deaths: &[Death]) -> Warning {
     }
 }
 
+fn crash(death: &Warning) -> Problem {
+    let error = death.error.as_deref().unwrap_or_default();
+    let problem = Problem::new(ProblemKind::Crash, &death.message)
+        .quoting(error)
+        .with_symptom(&format!("a thread died: {}", fatal_line::symptom(error)));
+    Problem {
+        log: Some(death.log.join("\n")),
+        node: death.nodes.first().copied(),
+        at_ns: Some(death.at_ns),
+        ..problem
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::fmt::Write;
@@ -136,7 +180,7 @@ mod tests {
     const PANIC: &str = "thread 'wal' panicked at src/wal.rs:7:1:\nentry 5 is torn";
     const EXIT: &str = "--- n1 has ended: exit code 1 ---";
 
-    /// Returns the warnings of a run that stops its nodes at 10 s. Each node has texts with their times in milliseconds.
+    /// Returns the crashes of a run that stops its nodes at 10 s. Each node has texts with their times in milliseconds.
     fn sentences(logs: &[&[(u64, &str)]]) -> Vec<String> {
         let dir = tempfile::tempdir().unwrap();
         for (number, texts) in (1..).zip(logs) {
@@ -152,7 +196,8 @@ mod tests {
             fs::write(node.join("log.times"), stamps).unwrap();
         }
         let events = [Event::Phase { at_ns: 10_000_000_000, phase: "stop".to_owned() }];
-        warnings(&RunDir::new(dir.path().to_owned()), &events).iter().map(Warning::sentence).collect()
+        let found = find(&RunDir::new(dir.path().to_owned()), &events, &|error| error.contains("harmless"));
+        found.crashes.iter().map(Problem::headline).collect()
     }
 
     #[test]
@@ -169,7 +214,14 @@ mod tests {
     }
 
     #[test]
-    fn one_error_is_one_warning() {
+    fn accepting_one_error_accepts_no_other() {
+        let harmless = PANIC.replace("is torn", "is harmless");
+        assert_eq!(sentences(&[&[(2_000, &harmless)]]), [""; 0]);
+        assert_eq!(sentences(&[&[(2_000, &harmless), (3_000, PANIC)]]).len(), 1);
+    }
+
+    #[test]
+    fn one_error_is_one_crash() {
         let later = PANIC.replace('5', "812");
         let expected = "thread \"wal\" died at 1.500 s, and n2 kept running (3 times, on n1 and n2): \
                         entry 5 is torn, at src/wal.rs:7:1";

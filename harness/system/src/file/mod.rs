@@ -604,6 +604,10 @@ impl System for ExternalSystem {
         self.file.crash_patterns.iter().any(|pattern| pattern.0.is_match(line))
     }
 
+    fn is_accepted_crash(&self, message: &str) -> bool {
+        self.file.accepted_crashes.iter().any(|pattern| pattern.0.is_match(message))
+    }
+
     fn is_corruption_line(&self, line: &str) -> bool {
         self.file.corruption_patterns.iter().any(|pattern| pattern.0.is_match(line))
     }

@@ -87,6 +87,8 @@ pub(crate) struct SystemFile {
     #[serde(default)]
     pub(crate) crash_patterns: Vec<Pattern>,
     #[serde(default)]
+    pub(crate) accepted_crashes: Vec<Pattern>,
+    #[serde(default)]
     pub(crate) corruption_patterns: Vec<Pattern>,
     #[serde(default)]
     pub(crate) one_leader_per_term: bool,

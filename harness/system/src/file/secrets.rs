@@ -20,8 +20,15 @@ const NAMED_SETTINGS: [&str; 6] = ["env", "parameters", "vary", "vary_fast", "op
 /// The keys whose values say what something is called.
 const NAMES: [&str; 5] = ["name", "image", "hostname", "aliases", "user"];
 /// The keys that hold prose, patterns or ids.
-const NO_SETTINGS: [&str; 6] =
-    ["description", "install", "digests", "expect", "crash_patterns", "corruption_patterns"];
+const NO_SETTINGS: [&str; 7] = [
+    "description",
+    "install",
+    "digests",
+    "expect",
+    "crash_patterns",
+    "accepted_crashes",
+    "corruption_patterns",
+];
 /// The keys that hold Ordeal's own words, ids and paths.
 const OWN_VALUES: [&str; 6] = ["here", "digests", "disk", "workloads", "faults", "builtin"];
 
