@@ -25,6 +25,7 @@ pub(super) fn coverage(run: &RunState<'_>, executed: &[Entry], capabilities: &Ca
         is_time_auto: options.auto_time,
         has_goals: run.goals.is_some(),
         is_required: options.require_coverage == Some(true),
+        unavailable: unavailable_kinds(run.spec),
         keeps_real_time: options.speed.is_some_and(|speed| !speed.is_fast()),
     }
 }
@@ -40,6 +41,21 @@ pub(super) fn report_missed_goals(run: &RunState<'_>) {
     {
         session.report(problem);
     }
+}
+
+/// Explains a schedule of which no fault has happened, although at least one was due.
+pub(super) fn missed_schedule(run: &RunState<'_>) -> Option<String> {
+    if !run.spec.is_written || has_episodes(&run.spec.entries) {
+        return None;
+    }
+    let events = run.session.dir.read_events().ok()?;
+    let reason = events.iter().find_map(|event| match event {
+        Event::FaultMissed { reason, .. } => Some(reason),
+        _ => None,
+    })?;
+    Some(format!(
+        "no fault of the schedule happened (the first: {reason}); check its triggers, or try a longer --time"
+    ))
 }
 
 /// Final reads of an untouched cluster would pass, so a run that tested nothing must not be called valid.
@@ -86,6 +102,16 @@ fn expected_kinds(spec: &TestSpec, meant: &[Entry], roles: &[NodeRole]) -> KindS
         }
     }
     expected
+}
+
+/// Returns the kinds that a system file allows, and that only this machine has kept from a drawn plan.
+fn unavailable_kinds(spec: &TestSpec) -> KindSet {
+    if spec.is_written || spec.options.system.is_none() {
+        return KindSet::default();
+    }
+    let machine = crate::capabilities(spec.settings.nodes, spec.settings.groups, spec.environment.net);
+    let by_machine = spec.left_out.iter().filter(|(kind, reason)| machine.refused.get(kind) == Some(reason));
+    by_machine.map(|(kind, _)| *kind).collect()
 }
 
 /// Episodes keep the cluster serving most of the time, so under 2% of completions means that it never worked.

@@ -150,6 +150,8 @@ impl Run<'_> {
         let faults = session.events.verified.locked().len();
         if faults > 0 {
             session.checks().hold(Check::Faults, format!("{faults} verified"));
+        } else if let Some(reason) = expected::missed_schedule(run) {
+            session.checks().miss(Check::Faults, reason);
         }
         let facts = RunFacts {
             lab: Some(self.choice.kind),

@@ -7,7 +7,7 @@ use crate::support::example::Example;
 
 /// The script makes a directory, and the only fault waits for a line that never comes.
 #[test]
-fn a_script_saved_on_windows_runs_unchanged_and_an_unfired_trigger_spares_no_service() {
+fn a_script_saved_on_windows_runs_unchanged_and_an_unfired_trigger_earns_no_pass() {
     if !require(&[Need::KernelNetwork]) {
         return;
     }
@@ -18,13 +18,12 @@ fn a_script_saved_on_windows_runs_unchanged_and_an_unfired_trigger_spares_no_ser
     example.write_program("test/parallel_driver_idle", "#!/bin/sh\nsleep 0.1\n");
     example.write("schedule", "set nodes 1\nset time 1s\n0.1 on log \"never printed\": kill n1 for 0.5\n");
 
-    let summary = example.json("run --system system.toml --schedule schedule", 0);
+    let summary = example.json("run --system system.toml --schedule schedule", 11);
     assert!(example.path("state").is_dir());
     let for_replays = example.read("ordeal-runs/latest/system.toml");
     assert!(!for_replays.contains('\r') && !for_replays.contains("\\r"), "{for_replays}");
-    let weak = summary["weak"].as_array().unwrap();
     assert!(
-        !weak.is_empty() && weak.iter().all(|reason| reason["reason"] != "no fault was injected"),
+        summary["outcome"]["headline"].as_str().unwrap().contains("its trigger never fired"),
         "{summary}"
     );
 }

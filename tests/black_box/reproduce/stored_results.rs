@@ -16,8 +16,8 @@ pub(crate) fn repeat_command(page: &str) -> &str {
 #[test]
 fn a_moved_run_stays_weak_and_its_report_follows_it() {
     let example = Example::empty();
-    // The trigger never fires, so the run is weak.
-    let schedule = "set nodes 1\nset clients 2\nset time 1s\n0.1 on answer 1000000: pause n1 for 0.1\n";
+    // The trigger of the second fault never fires, so the run is weak.
+    let schedule = "set nodes 1\nset clients 2\nset time 1s\n0 pause n1 for 0.1\n0.1 on answer 1000000: pause n1 for 0.1\n";
     example.write("schedule", schedule);
     let summary =
         example.json("run --schedule schedule --net proxy --node-arg=--sync=never --store before", 0);

@@ -50,9 +50,9 @@ defaults = { nodes = 1, clients = 3, rate = 100, op-timeout = "10s" }
 process = [{ command = ["python3", "{{ here }}/server.py", "{{ ip }}", "{{ place }}/journal", "{{ mode }}"] }]
 "#;
 
-const RUN: &str = "run --system system.toml --schedule faults --time 1s";
+pub(super) const RUN: &str = "run --system system.toml --schedule faults --time 1s";
 
-fn system(keys: &str, fault: &str) -> Option<Example> {
+pub(super) fn system(keys: &str, fault: &str) -> Option<Example> {
     if !require(&[Need::KernelNetwork, Need::SimulatedDisks, Need::Program("python3")]) {
         return None;
     }
@@ -61,6 +61,19 @@ fn system(keys: &str, fault: &str) -> Option<Example> {
     example.write("server.py", SERVER);
     example.write("faults", &format!("0 on answer 80: {fault}\n"));
     Some(example)
+}
+
+/// Makes the server run some lines of Python before it listens.
+pub(super) fn with_code(example: &Example, code: &str) {
+    example.edit("server.py", "\nclass Handler", &format!("\n{code}\nclass Handler"));
+}
+
+/// Returns the lines with which the server reports an `always`. Both arguments are Python.
+fn always(is_hit: &str, condition: &str) -> String {
+    format!(
+        r#"report = {{"id": "a", "message": "the index matches", "assert_type": "always", "hit": {is_hit}, "must_hit": True, "condition": {condition}}}
+print(json.dumps({{"antithesis_assert": report}}), file=open(os.environ["ANTITHESIS_SDK_LOCAL_OUTPUT"], "a"), flush=True)"#
+    )
 }
 
 /// Returns the checks of a result that have this status.
@@ -182,6 +195,55 @@ with open(os.environ["ANTITHESIS_SDK_LOCAL_OUTPUT"], "a") as output:
 class Handler"#;
     example.edit("server.py", "\nclass Handler", assertion);
     assert_eq!(checks_with(&example.json(RUN, 11), "not-evaluated"), ["assertions"]);
+}
+
+#[test]
+fn an_always_that_is_never_evaluated_is_no_evidence() {
+    for (is_hit, code, status) in [("False", 11, "not-evaluated"), ("True", 0, "held")] {
+        let Some(example) = system("", "pause n1 for 0.1") else { return };
+        with_code(&example, &always(is_hit, is_hit));
+        assert!(checks_with(&example.json(RUN, code), status).contains(&"assertions"));
+    }
+}
+
+#[test]
+fn a_crash_test_checks_the_assertions_of_each_restart() {
+    let crash_test =
+        "crash-test --system system.toml --operations 20 --states 3 --recovery-timeout 2m --fail-fast";
+    for (condition, code) in [("not values", 10), ("True", 0)] {
+        let Some(example) = system("", "") else { return };
+        with_code(&example, &always("True", condition));
+        let result = example.json(crash_test, code);
+        assert_eq!(
+            result.to_string().contains("assertion failed: the index matches"),
+            code == 10,
+            "{result:#}"
+        );
+    }
+}
+
+#[test]
+fn a_kind_of_call_that_never_works_earns_no_pass() {
+    let Some(example) = system("", "") else { return };
+    example.edit("system.toml", r#"["register"]"#, r#"["cas"]"#);
+    let refusal = r#"if op["f"] == "cas":
+                self.wfile.write(json.dumps({"id": op["id"], "type": "fail", "error": "no cas"}).encode() + b"\n")
+                continue
+            with lock:"#;
+    example.edit("server.py", "with lock:", refusal);
+    let summary = example.json("run --system system.toml --faults none --until ops=150", 11);
+    assert!(summary["outcome"]["headline"].as_str().unwrap().contains("`cas` operations"), "{summary:#}");
+}
+
+#[test]
+fn a_run_is_weak_on_a_machine_that_lacks_a_fault_of_its_system() {
+    let Some(example) = system("faults = ['pause', 'power']", "") else { return };
+    let script =
+        "mount --bind /dev/null /dev/fuse && exec \"$0\" run --system system.toml --until pause=1 --json";
+    let mut command = Command::new("unshare");
+    let output = execute(command.args(["-rm", "sh", "-c", script, ORDEAL]).current_dir(example.root()));
+    let summary = json(&output.exits(0).stdout);
+    assert!(weakness(&summary, "unavailable-faults").is_some_and(|it| it.contains("power")), "{summary:#}");
 }
 
 #[test]

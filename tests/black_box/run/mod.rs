@@ -5,6 +5,7 @@ mod backends;
 mod checks;
 mod cleanup;
 mod commands;
+mod deaths;
 mod dry_runs;
 pub(crate) mod hints;
 mod jobs;

@@ -129,7 +129,8 @@ fn every_built_in_workload_has_a_variant() {
 fn a_weak_run_fails_assert_valid() {
     let store = store();
     let schedule = store.path().join("schedule");
-    std::fs::write(&schedule, "on log \"no node prints this\": kill it for 0.1\n").unwrap();
+    std::fs::write(&schedule, "0 pause n1 for 0.1\n0 on log \"no node prints this\": kill it for 0.1\n")
+        .unwrap();
     let result = short(&store).schedule(&schedule).execute();
     let Outcome::Weak(weak) = &result.outcome else { panic!("{result}") };
     assert!(weak.iter().any(|it| it.kind == "skipped-faults"), "{weak:?}");

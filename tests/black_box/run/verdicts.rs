@@ -98,15 +98,17 @@ fn every_node_must_recover_and_gets_the_time_that_it_needs() {
     let (stops, never_serves) =
         (format!("{refuses}: node.execute = refuse"), format!("{refuses} >= 0: node.execute = refuse"));
     let lags = "if starts: open(f'{sys.path[0]}/n2', 'w').write('7')";
+    let never_joins = "open(f'{sys.path[0]}/n2', 'w').write('0')";
     // The second episode would cure the node.
     let episodes = "set faults kill\nset time 1s\n0 episode restart-all for 1\n0 episode restart-all for 1";
     let cured = format!("{refuses} == 2: node.execute = refuse");
     let patient = format!("{quick}\nrecovery_timeout = '2m'");
-    let cases: [(&str, &str, &str, &[&str]); 7] = [
+    let cases: [(&str, &str, &str, &[&str]); 8] = [
         (quick, "if starts: time.sleep(999)", KILL_N2, &["it has opened no port"]),
         (quick, &cured, &episodes.replace("for 1", "for 60"), &["it answers no reads"]),
         ("workloads = ['set']\nstart_timeout = '20s'", &stops, KILL_N2, &["it answers no clients"]),
         (&applied, lags, KILL_N2, &["it does not catch up (g1: index 7 of 9)"]),
+        (&applied, never_joins, KILL_N2, &["it does not catch up (g1: index 0 of 9)"]),
         (quick, &never_serves, KILL_N2, &[]),
         (&patient, "if starts: time.sleep(42)", KILL_N2, &[]),
         (REGISTER, "if starts: time.sleep(42)", "set time 2s\n1 kill n1 for 0.2", &[]),

@@ -232,6 +232,8 @@ pub struct Weakness {
 impl Weakness {
     /// The kind of a run in which few operations completed.
     pub const FEW_OPERATIONS: &str = "few-operations";
+    /// The machine cannot inject a kind of fault that the system file allows.
+    pub const UNAVAILABLE_FAULTS: &str = "unavailable-faults";
 
     pub fn new(kind: &str, reason: impl Into<String>, hint: impl Into<Hint>) -> Weakness {
         let hint = hint.into();

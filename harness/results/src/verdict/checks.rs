@@ -5,6 +5,7 @@ use ordeal_history::check::Observations;
 use ordeal_history::display::{counted, printable};
 use ordeal_output::checks::{Check, Checks};
 use ordeal_output::exit::Cause;
+use ordeal_system::Assertion;
 use ordeal_system::file::commands::Kind;
 
 use super::require::Required;
@@ -60,8 +61,17 @@ pub(super) fn of_assertions(checks: &mut Checks, coverage: &Coverage) {
         );
         checks.miss(Check::Assertions, reason);
     }
-    if !assertions.all.is_empty() {
+    // An `always` tests nothing until it is evaluated, and a goal such as `sometimes` cannot fail.
+    let is_evidence =
+        |it: &Assertion| it.kind.ends_with("unreachable") || (it.kind == "always" && it.held > 0);
+    if assertions.all.iter().any(is_evidence) {
         checks.hold(Check::Assertions, coverage.assertion_counts());
+    } else if let Some(first) = assertions.all.iter().find(|it| it.kind == "always") {
+        let reason = format!(
+            "no `always` assertion was evaluated, such as: {}; try a workload that reaches one, or a longer --time",
+            first.message
+        );
+        checks.miss(Check::Assertions, reason);
     }
 }
 

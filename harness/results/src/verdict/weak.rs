@@ -34,6 +34,8 @@ const LACKS_TIME: [&str; 5] =
 pub struct Expected {
     /// The kinds that its plan injects, given enough time.
     pub kinds: KindSet,
+    /// The kinds that the system allows and this machine cannot inject.
+    pub unavailable: KindSet,
     /// Whether another node can take over from a leader.
     pub fails_over: bool,
     /// The names of the user's own episodes.
@@ -77,6 +79,7 @@ pub fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> 
     );
     [
         coverage.speed.as_ref().and_then(|speed| speed.too_high.clone()),
+        unavailable_faults(expected),
         failover,
         skipped_faults(coverage),
         missing_faults(coverage, expected, &run.result.summary, time),
@@ -192,6 +195,15 @@ fn missing_faults(
         hint![time, ", or ", Suggestion::value("first", names.join(","))]
     };
     Some(Weakness::new(MISSING_FAULTS, format!("never injected: {kinds}"), hint))
+}
+
+fn unavailable_faults(expected: &Expected) -> Option<Weakness> {
+    if expected.unavailable.is_empty() {
+        return None;
+    }
+    let reason = format!("this machine cannot inject {}", expected.unavailable);
+    let hint = "the remedy of `ordeal doctor`, or `faults` in the system file without those kinds";
+    Some(Weakness::new(Weakness::UNAVAILABLE_FAULTS, reason, hint))
 }
 
 fn skipped_faults(coverage: &Coverage) -> Option<Weakness> {

@@ -16,6 +16,7 @@ use ordeal_output::problem::{Problem, ProblemKind};
 use super::check::{anomalies, faults_around, full_stop, named_record};
 use super::histories::{self, RunHistory};
 use super::kind_counts::{KindCounts, counts_of_analysis, counts_of_report};
+use super::kinds_of_calls;
 use super::rules::{Rules, measure};
 use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
 use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary, further_anomaly_problem, spans};
@@ -148,6 +149,11 @@ pub(crate) fn check_run(
         check.problems.extend(
             description.map(|description| Problem::new(ProblemKind::Undecided, printable(&description))),
         );
+    }
+    // Maelstrom's own rule for that is in its availability.
+    if check.report.verdict == Verdict::Valid && all[0].record.key_value && rules.availability.is_none() {
+        let description = kinds_of_calls::never_succeeded(&check.history);
+        check.problems.extend(description.map(|text| Problem::new(ProblemKind::Undecided, printable(&text))));
     }
     if rules.reads_every_node {
         check.warnings.extend(unread_nodes(dir, &check.history)?);

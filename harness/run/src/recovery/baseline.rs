@@ -42,6 +42,12 @@ impl Check<'_> {
         }
         (self.state.baseline, self.state.pids) = (self.survey.shown.clone(), self.survey.pids.clone());
         nodes.iter().for_each(|&node| _ = self.state.baseline.add(Ability::Runs, node));
+        // A node that has applied nothing, unlike the others of its role, has not joined yet. It must still do so.
+        for &node in nodes {
+            if let Some((_, 0, _)) = self.survey.lag(node) {
+                self.state.baseline.add(Ability::Applies, node);
+            }
+        }
         self.keep_simultaneous_readers();
         Ok(())
     }
