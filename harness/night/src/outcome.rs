@@ -127,6 +127,12 @@ impl Outcome {
         self.is(Cause::SetUp) && self.load_ms == 0
     }
 
+    /// Returns whether the run is unknown only because none of its faults has happened.
+    pub(super) fn has_had_no_fault(&self) -> bool {
+        self.is(Cause::Undecided)
+            && self.run.as_ref().is_some_and(|run| run.unevaluated_checks == [Check::Faults])
+    }
+
     /// Returns whether the run went as it does on a machine that is too slow for it.
     pub(super) fn looks_starved(&self) -> bool {
         let is_undecided = is_inconclusive(self.code) && self.known_failure().is_none();

@@ -6,7 +6,8 @@
 //!
 //! 1. The run itself replays its last faults at speed 1. If that fails, or the night has the group already, it counts.
 //! 2. Otherwise the run is recorded as inconclusive, and the night returns to speed 1.
-//! 3. A retry runs the whole schedule at speed 1. What it finds counts, and if it passes, so does the night.
+//! 3. A retry runs the whole schedule at speed 1. What it finds counts. If it passes, that clears a failure of the cluster.
+//!    A wrong answer stays inconclusive, because a rare race need not recur.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +33,8 @@ pub(super) struct Finished<'a> {
     replay_id: Option<String>,
     /// The recipe that must confirm its failures in real time, if they need that.
     pub(super) confirmation: Option<Recipe<Request>>,
+    /// The signatures of its violations that have become inconclusive.
+    doubted_violations: Vec<String>,
     known: &'a Known,
 }
 
@@ -48,7 +51,8 @@ impl<'a> Finished<'a> {
         outcome: Outcome,
         replay_id: Option<String>,
     ) -> Finished<'a> {
-        let mut finished = Finished { job, outcome, replay_id, confirmation: None, known };
+        let mut finished =
+            Finished { job, outcome, replay_id, confirmation: None, doubted_violations: Vec::new(), known };
         finished.add_hidden_problems();
         if finished.doubt_failures(journal.tonight()) {
             finished.confirmation = Some(finished.recipe(journal));
@@ -117,6 +121,13 @@ impl<'a> Finished<'a> {
             unaccepted.0.insert(signature, problem.cause.code());
         }
         unaccepted
+    }
+
+    /// Returns those of its failures that a retry which passes clears.
+    pub(super) fn clearable(&self, unaccepted: &Unaccepted) -> Vec<String> {
+        let mut signatures = unaccepted.retriable();
+        signatures.retain(|signature| !self.doubted_violations.contains(signature));
+        signatures
     }
 
     /// Has the files of the run moved into the store, and returns its entry for the record.
@@ -191,6 +202,9 @@ impl<'a> Finished<'a> {
                 let text = format!("unconfirmed failure at speed {speed}: {}", failure.problem.headline());
                 let problem =
                     Problem { log: failure.problem.log.clone(), ..Problem::of(Cause::Undecided, text) };
+                if failure.problem.cause == Cause::NotLinearizable {
+                    self.doubted_violations.push(problem.signature.clone());
+                }
                 self.outcome.failures[at] = Failure { problem, named_message: None, ..failure.clone() };
                 has_doubt = true;
             }

@@ -175,6 +175,10 @@ impl<'a> JobEnd<'a> {
             self.log(&format!("not replayed: {}", outcome.message()));
             self.agenda.stored.retain(|task| task.recipe != self.job.task.recipe);
             self.count_partial(STORED, outcome);
+        } else if outcome.has_had_no_fault() {
+            // A fix may have removed the event for which the schedule waits.
+            self.log(&format!("not replayed: {}", outcome.message()));
+            self.count_partial(STORED, outcome);
         } else {
             self.finish_run(STORED, None, run);
         }
@@ -253,12 +257,12 @@ impl<'a> JobEnd<'a> {
             }
             return;
         }
-        let signatures = unaccepted.retriable();
-        let is_final =
-            self.job.is_over_limit() || retry_of.is_some() || signatures.len() < unaccepted.count();
+        let is_final = self.job.is_over_limit()
+            || retry_of.is_some()
+            || unaccepted.retriable().len() < unaccepted.count();
         if !is_final || run.confirmation.is_some() {
             let recipe = run.confirmation.as_ref().unwrap_or(&self.job.task.recipe);
-            self.agenda.queue_retry(&self.job.task, profile, recipe.clone(), signatures);
+            self.agenda.queue_retry(&self.job.task, profile, recipe.clone(), run.clearable(&unaccepted));
         }
         if is_final && self.journal.settings().fail_fast {
             self.jobs.finish();
@@ -364,7 +368,7 @@ impl<'a> JobEnd<'a> {
             Vec::from_iter(run.outcome.failures.iter().filter(|failure| run.is_news(failure, tonight)));
         let unaccepted = run.record(self.journal, TRIAGE, &news);
         if let Some(recipe) = &run.confirmation {
-            self.agenda.queue_retry(&self.job.task, TRIAGE, recipe.clone(), unaccepted.retriable());
+            self.agenda.queue_retry(&self.job.task, TRIAGE, recipe.clone(), run.clearable(&unaccepted));
         }
     }
 

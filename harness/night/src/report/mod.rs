@@ -1,6 +1,7 @@
 //! The report on the newest night, in the context of earlier ones. [`Report`] is also the JSON output.
 
 mod changes;
+mod checks;
 mod coverage;
 mod finding;
 mod html;
@@ -419,6 +420,7 @@ impl Night {
                 what: format!("shard {index}/{count} is missing"),
             });
         }
+        problems.extend(checks::unevaluated(records));
         let is_weak = !weak::of_night(records).is_empty();
         if is_weak
             && records

@@ -3,9 +3,10 @@
 //! Each run tests only a part, so the night is judged by what they cover together. A single profile matters only if it
 //! never ran, or if all of its runs had a flaw that more runs would not cure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ordeal_history::display::counted;
+use ordeal_results::artifacts::Weakness;
 use serde::Serialize;
 
 use super::coverage::NightCoverage;
@@ -15,7 +16,8 @@ const NOT_RUN_HINT: &str = "try a longer --budget, more --jobs, or fewer names i
 /// Stands for all profiles together.
 const WHOLE_NIGHT: &str = "*";
 /// The weaknesses of a run that other runs make up for. Stored nights have three kinds that are now `missing-faults`.
-const MADE_UP_FOR: [&str; 6] = [
+const MADE_UP_FOR: [&str; 7] = [
+    Weakness::UNAVAILABLE_FAULTS,
     "missing-faults",
     "missing-episodes",
     "short-episodes",
@@ -79,13 +81,6 @@ pub(super) fn of_night(night: &[Record]) -> Vec<WeakProfile> {
     weak.sort_by_key(|profile| profile.passed == 0);
     if is_over && let Some(gap) = NightCoverage::of(&total).gap() {
         weak.push(WeakProfile::new(WHOLE_NIGHT, &total, vec![gap]));
-    }
-    let mut prevented = BTreeSet::from_iter(night.iter().flat_map(|record| &record.prevented_checks));
-    prevented.retain(|check| night.iter().all(|record| !record.completed_checks.contains(check)));
-    if !prevented.is_empty() {
-        let checks = Vec::from_iter(prevented.iter().map(ToString::to_string)).join(", ");
-        let reason = format!("accepted failures kept every run from these checks: {checks}");
-        weak.push(WeakProfile::new(WHOLE_NIGHT, &total, vec![reason]));
     }
     weak
 }
