@@ -158,7 +158,7 @@ settings! {
         /// Keys live at once [default: a quarter of the clients; uniform: half]
         #[arg(long, value_name = "N", help_heading = WORKLOAD)]
         keys: Option<u32> = Option::or => "keys" text;
-        /// Requests per second over all clients [default: 600; uniform: 1000]
+        /// Requests per second over all clients [default: 600; uniform or --system: 1000]
         #[arg(long, value_name = "N", help_heading = WORKLOAD)]
         rate: Option<u32> = Option::or => "rate" text;
         /// Operations that clients send. A system file or a test may add others [default: mixed; uniform: register]
