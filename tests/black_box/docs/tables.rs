@@ -28,6 +28,7 @@ fn the_manual_lists_every_episode() {
 fn the_manual_lists_every_weak_kind() {
     let mut of_runs = weak_kinds("harness/results/src/verdict");
     of_runs.insert(ordeal_harness::Weakness::FEW_OPERATIONS.to_owned());
+    of_runs.insert(ordeal_harness::Weakness::UNAVAILABLE_FAULTS.to_owned());
     assert_tables_list("docs/verdicts.md", "`kind`", &of_runs);
     assert_tables_list("docs/crash-test.md", "`kind`", &weak_kinds("harness/crash/src"));
 }

@@ -193,7 +193,8 @@ fn a_speed_that_cannot_work_is_refused() {
     let inner =
         "./ordeal doctor >doctor || true; ./ordeal run --speed 10 --dry-run 2>refusal || echo $? >>refusal";
     project.write("node.sh", &project.read("node.sh").replace("\ntrue\n", &format!("\n{inner}\n")));
-    project.write("jump", "0.2 clocks n1 jump=5ms for 0.2\n");
+    // This node never reads its clock, so the run needs another fault to pass.
+    project.write("jump", "0 pause n1 for 0.1\n0.2 clocks n1 jump=5ms for 0.2\n");
     run(&project, "--schedule jump --time 1s");
     let (doctor, refusal) = (project.read("doctor"), project.read("refusal"));
     assert!(refusal.contains("--speed 10 is unavailable") && refusal.ends_with("\n2\n"), "{refusal}");
