@@ -2,6 +2,7 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use ordeal_base::text::printable;
@@ -103,8 +104,10 @@ impl Process {
             }
             life.current.failed_stop = !is_requested && !life.current.may_refuse && !life.corrupted;
             life.crashed_after.clear();
-            let uptime = life.current.started.map(|at| at.elapsed());
-            life.exited_after = uptime.filter(|_| life.current.failed_stop).unwrap_or_default();
+            life.exited_after = match life.current.started {
+                Some(started) if life.current.failed_stop => started.elapsed(),
+                _ => Duration::ZERO,
+            };
             life.state = NodeState::Down;
         } else {
             let Incarnation { crash: logged, started, .. } = life.current;
