@@ -94,12 +94,15 @@ impl Crash {
         problem.log = Some(end(&output, LOG_BYTES_MAX).to_owned());
         problem.node = Some(*node);
         if let Some(site) = panic_site(log) {
-            return problem.with_symptom(&site);
+            return problem.with_symptom(&site).distinguished_by(&first_panic(log).unwrap_or_default());
         }
         let plain = format!("a node exited, {cause}");
         let former = problem.with_symptom(&format!("{plain}{}", former_exit_reason(&self.last_lines)));
         if self.source == Source::Exit {
-            return former.with_new_symptom(&exit_symptom(cause, &output));
+            let line = fatal_line::find(&Vec::from_iter(output.lines()), Ending::of(cause));
+            return former
+                .with_new_symptom(&exit_symptom(cause, &output))
+                .distinguished_by(line.unwrap_or_default());
         }
         // The cause is a log line that matched a pattern, which has times and ids.
         former.with_new_symptom(&plain).with_new_symptom(&normalize(&plain))
@@ -118,6 +121,14 @@ impl Crash {
     }
 }
 
+/// Returns the summary of the first panic in a log, however much follows it.
+fn first_panic(log: &str) -> Option<String> {
+    match log.find("panicked at ") {
+        Some(start) => stack_trace::summary(&String::from_iter(log[start..].split_inclusive('\n').take(2))),
+        None => stack_trace::summary(log),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,6 +138,21 @@ mod tests {
         crash.last_lines = log.lines().map(str::to_owned).collect();
         crash.set_output(log);
         crash.problem()
+    }
+
+    #[test]
+    fn two_unwraps_in_one_file_are_two_crashes() {
+        let [metrics, apply] = ["40:9", "877:31"].map(|place| {
+            let panic = format!(
+                "thread 'a' panicked at src/raft.rs:{place}:\ncalled `Option::unwrap()` on a `None` value"
+            );
+            crash(Source::Exit, "exit code 101", &format!("{panic}\n{}", "INFO stopping\n".repeat(50)))
+        });
+        assert_ne!(metrics.signature, apply.signature);
+        assert_eq!(
+            metrics.aliases,
+            ["cluster failure: panic in raft.rs: called `Option::unwrap()` on a `None` value"]
+        );
     }
 
     /// `[[known]]` entries name these signatures.

@@ -86,6 +86,13 @@ impl Problem {
         problem
     }
 
+    /// Makes the signature of a crash [more precise](signature::distinguished), if its fatal line allows that.
+    #[must_use]
+    pub fn distinguished_by(self, line: &str) -> Problem {
+        let symptom = signature::distinguished(signature::symptom_of(&self.signature), line);
+        self.with_new_symptom(&symptom)
+    }
+
     /// Adds the last lines of a program's output.
     pub fn quoting(mut self, output: &str) -> Problem {
         let quote = quote_tail(output);
@@ -122,12 +129,10 @@ impl Problem {
             return self.with_symptom(&symptom).with_new_symptom(&new_symptom);
         }
         let lines = Vec::from_iter(self.output.iter().map(String::as_str));
-        let reason = match fatal_line::find(&lines, Ending::of(&self.message)) {
-            Some(line) => fatal_line::symptom(line),
-            None => self.message.clone(),
-        };
+        let line = fatal_line::find(&lines, Ending::of(&self.message)).map(str::to_owned);
+        let reason = line.as_deref().map_or_else(|| self.message.clone(), fatal_line::symptom);
         let new_symptom = format!("{}: {reason}", self.name);
-        self.with_symptom(&symptom).with_new_symptom(&new_symptom)
+        self.with_symptom(&symptom).with_new_symptom(&new_symptom).distinguished_by(&line.unwrap_or_default())
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A signature names the symptom and leaves out what varies between runs: nodes, keys, numbers, paths, secrets,
 //! the workload and the faults. It also leaves out line numbers, so that it survives edits to the system under
-//! test. Configuration files refer to signatures, so one that changes keeps its old form as an alias.
+//! test, unless nothing else tells two causes apart. Configuration files refer to signatures, so one that changes keeps its old form as an alias.
 
 use ordeal_base::text::{head, one_line};
 use regex_lite::Regex;
@@ -13,6 +13,18 @@ use crate::exit::Cause;
 /// Ends the signature of a violation that lost data. The other effects have anomalies of their own names.
 const LOST: &str = ", lost for good";
 const SIGNATURE_CHARS_MAX: usize = 160;
+/// The beginnings of the messages that Rust and Go give to panics, wherever they happen.
+const STOCK_PANICS: [&str; 9] = [
+    "called `Option::unwrap()`",
+    "called `Result::unwrap()`",
+    "explicit panic",
+    "index out of bounds",
+    "range end index",
+    "range start index",
+    "attempt to ",
+    "internal error: entered unreachable code",
+    "panic: runtime error: ",
+];
 
 pub fn signature(cause: Cause, symptom: &str) -> String {
     let class = match cause {
@@ -86,6 +98,25 @@ pub fn panic_site(log: &str) -> Option<String> {
     None
 }
 
+/// Returns a symptom with what tells it from other causes of the same words, if its fatal `line` has that: the place of a
+/// panic whose message is the language's own, or a bare error code. `line` may be the summary of a stack trace.
+pub fn distinguished(symptom: &str, line: &str) -> String {
+    let place =
+        Regex::new(r", at (?:(?:\S*/)?([^\s/]+\.rs:\d+)|(?:\S*/)?(\S+) \()").expect("the pattern is valid");
+    let code = Regex::new(r"(?i)(os )?\b(?:error|errno|code|rc)[ =:(#]+(-?\d{1,5})\)?\.?$")
+        .expect("the pattern is valid");
+    if STOCK_PANICS.iter().any(|message| line.starts_with(message))
+        && let Some(found) = place.captures(line).and_then(|found| found.get(1).or(found.get(2)))
+    {
+        return format!("{}: {symptom}", found.as_str());
+    }
+    match code.captures(line) {
+        // The words of the operating system's errors differ anyway.
+        Some(found) if found.get(1).is_none() => format!("{symptom} (code {})", &found[2]),
+        _ => symptom.to_owned(),
+    }
+}
+
 /// Replaces each sequence of variable words in the first line with one `#`.
 pub fn normalize(text: &str) -> String {
     let is_variable = |word: &str| {
@@ -114,6 +145,24 @@ mod tests {
             ("no panic here", None),
         ] {
             assert_eq!(panic_site(log).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn causes_with_the_same_words_are_told_apart() {
+        for (line, expected) in [
+            ("called `Option::unwrap()` on a `None` value, at src/raft.rs:40:9", "raft.rs:40: s"),
+            (
+                "panic: runtime error: index out of range [3], at a.io/db/wal.(*Log).Read (log.go:7)",
+                "wal.(*Log).Read: s",
+            ),
+            ("entry 5 is torn, at src/raft.rs:40:9", "s"),
+            ("FATAL sqlite error 11", "s (code 11)"),
+            ("cannot open the database (code: 5).", "s (code 5)"),
+            ("cannot sync: No space left on device (os error 28)", "s"),
+            ("error 5 in entry 17", "s"),
+        ] {
+            assert_eq!(distinguished("s", line), expected);
         }
     }
 

@@ -118,10 +118,10 @@ fn shutdowns(events: &[Event]) -> Vec<Shutdown> {
 }
 
 impl Death {
-    /// A disk or resource fault explains a death while it lasts, and later one that names its error.
+    /// A disk or resource fault of the node explains a death while it lasts, and later one that names its error.
     fn is_explained_by(&self, faults: &[FaultSpan]) -> bool {
         let names_error = injected_error::is_reported_in(&self.report.lines.join("\n"));
-        faults.iter().filter(|fault| fault.asked_ns() <= self.at_ns).any(|fault| {
+        faults.iter().filter(|fault| fault.asked_ns() <= self.at_ns && fault.hits(self.node)).any(|fault| {
             match fault.kind.category() {
                 FaultKind::Disk | FaultKind::Resources => {
                     names_error || fault.in_force(self.at_ns.saturating_sub(REPORT_LAG_NS_MAX), u64::MAX)
@@ -161,7 +161,8 @@ fn crash(death: &Warning) -> Problem {
     let error = death.error.as_deref().unwrap_or_default();
     let problem = Problem::new(ProblemKind::Crash, &death.message)
         .quoting(error)
-        .with_symptom(&format!("a thread died: {}", fatal_line::symptom(error)));
+        .with_symptom(&format!("a thread died: {}", fatal_line::symptom(error)))
+        .distinguished_by(error);
     Problem {
         log: Some(death.log.join("\n")),
         node: death.nodes.first().copied(),
