@@ -150,7 +150,7 @@ impl Summary {
             return;
         }
         let evidence = format!("{tried} states were checked, {with_writes} with acknowledged writes to lose");
-        self.open_checks.hold(Check::Durability, evidence);
+        self.open_checks.hold(Check::Durability, tried, evidence);
     }
 
     /// Sets the verdict and the exit code, and puts the most serious findings first.

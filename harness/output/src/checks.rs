@@ -81,9 +81,22 @@ impl Checks {
         self.0.entry(check).or_default();
     }
 
-    /// Records that a check has held, unless a part of it was not evaluated.
-    pub fn hold(&mut self, check: Check, evidence: impl Into<String>) {
-        self.record(CheckResult { check, status: Status::Held, detail: evidence.into() });
+    /// Records that a check has held, unless a part of it was not evaluated. `observations` counts those that could have
+    /// failed it, and without any it was not evaluated.
+    pub fn hold<N: Copy + Default + PartialEq>(
+        &mut self,
+        check: Check,
+        observations: N,
+        evidence: impl Into<String>,
+    ) {
+        if observations == N::default() {
+            self.miss(
+                check,
+                format!("the check of {check} saw nothing that could have failed: {}", evidence.into()),
+            );
+        } else {
+            self.record(CheckResult { check, status: Status::Held, detail: evidence.into() });
+        }
     }
 
     /// Records that a check could not have seen a failure. `reason` should end with what to change.
@@ -188,7 +201,7 @@ mod tests {
 
     fn with_history() -> Checks {
         let mut checks = Checks::default();
-        checks.hold(Check::History, "9 operations");
+        checks.hold(Check::History, 9, "9 operations");
         checks
     }
 
@@ -207,10 +220,18 @@ mod tests {
     }
 
     #[test]
+    fn a_check_without_observations_is_not_evaluated() {
+        let mut checks = with_history();
+        checks.hold(Check::Recovery, 0, "0 nodes work");
+        let conclusion = checks.conclude(Vec::new());
+        assert_eq!((conclusion.exit, statuses(&conclusion)), (11, vec![Status::Held, Status::NotEvaluated]));
+    }
+
+    #[test]
     fn later_evidence_does_not_make_up_for_a_part_that_was_missed() {
         let mut checks = with_history();
         checks.miss(Check::Recovery, "n2 was not asked");
-        checks.hold(Check::Recovery, "n1 works");
+        checks.hold(Check::Recovery, 1, "n1 works");
         let conclusion = checks.conclude(Vec::new());
         assert_eq!((conclusion.exit, &*conclusion.problems[0].text), (11, "n2 was not asked"));
     }
@@ -218,7 +239,7 @@ mod tests {
     #[test]
     fn a_failure_leaves_the_checks_that_it_cut_short_not_evaluated() {
         let mut checks = with_history();
-        checks.hold(Check::Crashes, "3 nodes");
+        checks.hold(Check::Crashes, 3, "3 nodes");
         checks.expect(Check::Recovery);
         let conclusion = checks.conclude(vec![Problem::new(ProblemKind::Crash, "n1 exited")]);
         assert_eq!((conclusion.exit, conclusion.problems.len()), (12, 1));

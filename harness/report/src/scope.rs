@@ -50,6 +50,15 @@ impl Episodes {
     }
 }
 
+/// Lists the exits that were no crashes.
+pub(super) fn excused(run: &RunResult) -> Option<Row> {
+    let exits = &run.coverage.as_ref()?.excused_exits;
+    if exits.is_empty() {
+        return None;
+    }
+    Some(Row::new("excused", run.dir.names().in_own_text(&exits.join(", "))).optional(6))
+}
+
 /// Returns the rows `tested` and `not tested`, and `next` unless the run has more specific advice.
 pub(super) fn rows(run: &RunResult, coverage: &Coverage, has_advice: bool) -> Vec<Row> {
     let episodes = Episodes::of(run, coverage);

@@ -65,6 +65,7 @@ pub fn brief(result: &RunResult) -> String {
     );
     let mut rows = vec![Row::new("operations", operations), Row::new("faults", kinds_text)];
     rows.extend(scope::outage(&run));
+    rows.extend(scope::excused(&run));
     let essential = |(label, value)| Row::new(label, value);
     // After a failure, its cause matters more than the coverage.
     let has_passed = run.diagnosis.is_none() && run.replay_at_speed_1().is_none();

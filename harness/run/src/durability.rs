@@ -89,7 +89,7 @@ impl Baseline {
         }
         let faults = counted(losses.count, "power fault");
         let evidence = format!("{acknowledged} with {syncs} syncs were checked after {faults}");
-        session.checks().hold(Check::Durability, evidence);
+        session.checks().hold(Check::Durability, writes, evidence);
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn fault_table(run: &RunState<'_>, cluster: &Cluster) -> FaultTable {
     // 2. Each verified fault counts for the roles that it has hit.
     let traffic = cluster.network().traffic();
     let permitted: Vec<KindSet> = cluster.roles().iter().map(NodeRole::kinds).collect();
-    for VerifiedFault { number, kind, nodes, links } in run.session.events.verified.locked().iter() {
+    for VerifiedFault { number, kind, nodes, links, .. } in run.session.events.verified.locked().iter() {
         let mut hit = nodes.clone();
         for link in links {
             if !traffic.is_known() || traffic.connects(&[link.from], &[link.to]) {

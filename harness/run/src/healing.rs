@@ -4,6 +4,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use ordeal_base::text::printable;
 use ordeal_base::threads::Lock;
 use ordeal_base::units::millis;
 use ordeal_client::wire::NodeId;
@@ -12,9 +13,11 @@ use ordeal_history::display::counted;
 use ordeal_output::checks;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
-use ordeal_results::artifacts::Event;
+use ordeal_plan::FaultKind;
+use ordeal_results::artifacts::{Event, Warning};
 use ordeal_results::verdict::RunStats;
-use ordeal_workload::{Stopped, Tally};
+use ordeal_workload::progress::Failing;
+use ordeal_workload::{Observers, Stopped, Tally};
 
 use crate::nemesis::FaultDriver;
 use crate::nemesis::admin::Pending;
@@ -54,6 +57,36 @@ impl Healing<'_> {
         Ok(())
     }
 
+    /// Checks the recovery while the clients still work, because only their operations show some of it.
+    pub(super) fn await_recovery_under_load(
+        &self,
+        clients: &Observers,
+        give_up: &dyn Fn() -> bool,
+    ) -> anyhow::Result<()> {
+        let Self { run, cluster } = *self;
+        let session = &run.session;
+        // A failure may have left a change of members half done, and a node that is no member need not work.
+        let may_lack_member =
+            run.spec.settings().faults.contains(&FaultKind::Members) && session.has_problems();
+        let is_sound = run.monitor.violations().is_empty() && !may_lack_member;
+        if session.system.capabilities().recovers && is_sound {
+            Check::begin(run, cluster, Some(clients), give_up).after(session.longest_fault()?).require(true);
+        }
+        let progress = clients.progress.locked();
+        let mut idle = cluster.supervisor().expected_nodes();
+        idle.retain(|&node| progress.has_never_answered(node));
+        run.recovery.note_idle(idle);
+        // The history of key-value calls shows this by itself.
+        if !run.workloads[0].is_key_value()
+            && let Some(Failing { name, misses, last_error }) = progress.futile_kind()
+        {
+            let error = last_error.lines().next().unwrap_or_default();
+            let reason = format!("`{name}` never worked in {misses} attempts, so it was not tested: {error}");
+            session.checks().miss(checks::Check::History, printable(&reason));
+        }
+        Ok(())
+    }
+
     /// Checks the recovery of the healed cluster, and returns whether it serves.
     pub(super) fn await_recovery(
         &self,
@@ -89,13 +122,15 @@ impl Healing<'_> {
         // Nor is anything known about a cluster that has broken an invariant, or that could not be healed.
         let is_sound = run.monitor.violations().is_empty() && !session.has_problem(Cause::SetUp);
         if is_whole && is_sound && check.require(true) {
+            // It holds the lock on what the run knows of its recovery.
+            drop(check);
             self.note_recovery();
         }
         Ok(true)
     }
 
     /// Records that the check after the last fault has ended. It has reported each node that is stuck.
-    pub(super) fn note_recovery(&self) {
+    fn note_recovery(&self) {
         let session = &self.run.session;
         if !session.system.capabilities().recovers {
             return;
@@ -103,8 +138,23 @@ impl Healing<'_> {
         if let Some(node) = self.cluster.supervisor().lost().first() {
             session.checks().miss(checks::Check::Recovery, format!("the run gave up on {node}"));
         }
-        let nodes = counted(self.cluster.supervisor().expected_nodes().len(), "node");
-        session.checks().hold(checks::Check::Recovery, format!("{nodes} working as before the faults"));
+        let unchecked = self.run.recovery.unchecked_nodes();
+        if !unchecked.is_empty() && !session.events.verified.locked().is_empty() {
+            let reason = format!(
+                "too few operations before the first fault to check the recovery of {}; \
+                 try a higher --rate, or more --clients",
+                Warning::list(&unchecked)
+            );
+            session.checks().miss(checks::Check::Recovery, reason);
+        }
+        let idle = self.run.recovery.idle_nodes();
+        let mut working = self.cluster.supervisor().expected_nodes();
+        working.retain(|node| !idle.contains(node));
+        let mut evidence = format!("{} working as before the faults", counted(working.len(), "node"));
+        if !idle.is_empty() {
+            evidence += &format!("; {} never worked", Warning::list(&idle));
+        }
+        session.checks().hold(checks::Check::Recovery, working.len(), evidence);
     }
 
     /// Makes the final reads although the cluster takes no writes, for as long as it answers them. They show whether a

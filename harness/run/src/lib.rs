@@ -12,7 +12,7 @@
 //! | | `watchdog`, `goals`, `timing` | Supervise the nodes, and decide when the workload ends |
 //! | | [`monitor`], `assertions` | Check the nodes' status, the history so far, and the system's own assertions |
 //! | | [`commands`], [`jobs`] | Drive the workloads that are more than requests |
-//! | After the faults | `healing`, [`recovery`], `end_state` | Check that the cluster works again, and that nothing is still wrong |
+//! | After the faults | `healing`, [`recovery`] | Check that the cluster works again |
 //! | | `durability`, `audit` | Check that power losses reach the data, and that the data is durable |
 //! | At the end | `observation`, `states`, `fault_table`, `expected` | Count what the run has covered, and what it should have |
 //! | | `record` | Stores the schedule |
@@ -27,7 +27,6 @@ mod capabilities;
 pub mod commands;
 mod confined;
 mod durability;
-mod end_state;
 pub mod episodes;
 mod expected;
 mod fault_table;

@@ -21,7 +21,6 @@ use ordeal_output::progress::Screen;
 use ordeal_plan::Settings;
 use ordeal_results::verdict::{RunFacts, RunStats};
 use ordeal_system::{Capabilities, System};
-use ordeal_workload::node_writes::NodeWrites;
 use ordeal_workload::registry::{self, Entry};
 use ordeal_workload::{Clients, Load, Part};
 
@@ -29,7 +28,6 @@ use crate::assertions::AssertionWatch;
 use crate::audit::{Audit, Confirmation};
 use crate::confined::{self, confine};
 use crate::durability::Baseline;
-use crate::end_state::EndState;
 use crate::healing::{Healing, down_for_good};
 use crate::introduction::introduce;
 use crate::jobs::JobWaits;
@@ -42,7 +40,7 @@ use crate::nemesis::admin::Pending;
 use crate::observation::Observation;
 use crate::record::Record;
 use crate::recovery::{self, must_serve, supervise};
-use crate::session::Session;
+use crate::session::{Session, excused_exits};
 use crate::spec::{Target, TestSpec};
 use crate::state::RunState;
 use crate::states::RareStates;
@@ -120,6 +118,7 @@ impl Run<'_> {
                     snapshots_installed(cluster, &cluster.all_nodes());
                 run.coverage.locked().lost_nodes =
                     cluster.supervisor().lost().iter().map(ToString::to_string).collect();
+                run.coverage.locked().excused_exits = excused_exits(cluster);
                 for violation in run.monitor.violations() {
                     session.report(Problem::new(ProblemKind::Invariant, violation));
                 }
@@ -149,7 +148,7 @@ impl Run<'_> {
         }
         let faults = session.events.verified.locked().len();
         if faults > 0 {
-            session.checks().hold(Check::Faults, format!("{faults} verified"));
+            session.checks().hold(Check::Faults, faults, format!("{faults} verified"));
         } else if let Some(reason) = expected::missed_schedule(run) {
             session.checks().miss(Check::Faults, reason);
         }
@@ -178,26 +177,19 @@ impl Run<'_> {
         run.coverage.locked().roles_without_client_port = cluster.supervisor().roles_without_client_port();
         let mut result = recovery::Check::begin(run, cluster, None, &is_interrupted).take_baseline();
         if result.is_ok() && !is_interrupted() {
-            let mut writes = NodeWrites::default();
-            let mut phases = || self.clients_and_faults(cluster, stats, &mut writes);
+            let mut phases = || self.clients_and_faults(cluster, stats);
             let test = || match &run.jobs {
                 Some(jobs) => jobs.collect_during(phases),
                 None => phases(),
             };
-            result =
-                InterimChecker { run }.during(test).and_then(|()| EndState { run, cluster }.inspect(writes));
+            result = InterimChecker { run }.during(test);
         }
         // A server may not shut down while the probes are connected.
         run.recovery.reset();
         result
     }
 
-    fn clients_and_faults(
-        &self,
-        cluster: &Cluster,
-        stats: &mut RunStats,
-        writes: &mut NodeWrites,
-    ) -> anyhow::Result<()> {
+    fn clients_and_faults(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
         let run = &self.state;
         let (session, capabilities) = (&run.session, run.session.system.capabilities());
         let healing = Healing { run, cluster };
@@ -234,13 +226,11 @@ impl Run<'_> {
         let watched = Freezer { run, cluster }.during(checker, || self.under_load(cluster, &load));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
-        let node_writes = Arc::clone(&load.observers().node_writes);
         let acknowledged = load.observers().writes();
         let stopped = cluster
             .supervisor()
             .waits()
             .during("the last operations to end", || load.stop(&supervise_until_over));
-        *writes = std::mem::take(&mut node_writes.locked());
         // Commands may still be running, and their checker asks for progress itself.
         let needs_progress = (probes || run.spec.options.is_aimed()) && !capabilities.runs_commands;
         let has_error = stopped.is_err() || !matches!(watched, Ok(Ok(_))) || session.check_clients().is_err();
@@ -255,11 +245,15 @@ impl Run<'_> {
             return Ok(());
         }
         if !stopped.has_final_reads() {
-            if capabilities.recovers && !session.checks().has_held(Check::Recovery) {
+            if capabilities.recovers {
                 healing.await_recovery(pending, stats, &supervise_until_over)?;
             }
             if !is_over() && !session.interrupt.is_requested() {
-                session.checks().hold(Check::FinalReads, "the workload has none, and ran to its end");
+                session.checks().hold(
+                    Check::FinalReads,
+                    tally.counts().0,
+                    "the workload has none, and ran to its end",
+                );
                 baseline.check(session, cluster, acknowledged);
             }
             return Ok(());
@@ -284,7 +278,11 @@ impl Run<'_> {
         }
         if stats.keys_unread == 0 && !session.interrupt.is_requested() {
             let reads = tally.counts().0 - completed_before;
-            session.checks().hold(Check::FinalReads, format!("{reads} answered after the last fault"));
+            session.checks().hold(
+                Check::FinalReads,
+                tally.counts().0,
+                format!("{reads} answered after the last fault"),
+            );
             baseline.check(session, cluster, acknowledged);
         }
         if stats.keys_unread > 0 && must_serve(cluster) && !was_cut_short {
@@ -308,20 +306,16 @@ impl Run<'_> {
         };
         recovery::Check::begin(run, cluster, Some(clients), &give_up).sample_clients();
         JobWaits { run, cluster }.await_first(&give_up)?;
-        clients.service.reset_outages();
+        clients.outages.reset();
         session.phase("clients")?;
         if let Some(audit) = &run.audit {
             audit.begin(cluster, clients);
         }
         let pending = FaultDriver { run, cluster }.run_until_over(load)?;
-        let mut check =
-            recovery::Check::begin(run, cluster, Some(clients), &give_up).after(run.session.longest_fault()?);
-        if check.needs_clients() && pending.is_none() && check.require(true) {
-            Healing { run, cluster }.note_recovery();
+        if pending.is_none() {
+            Healing { run, cluster }.await_recovery_under_load(clients, &give_up)?;
         }
-        drop(check);
-        EndState { run, cluster }.await_writers(clients, &give_up)?;
-        let [reads, writes] = clients.service.longest_outages().map(|time| time.map(millis));
+        let [reads, writes] = clients.outages.longest().map(|time| time.map(millis));
         let mut coverage = run.coverage.locked();
         (coverage.read_outage_ms, coverage.write_outage_ms) = (reads, writes);
         Ok(pending)

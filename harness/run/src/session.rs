@@ -146,14 +146,10 @@ impl<'a> Session<'a> {
                 self.screen.waits.during("the diagnostics", || cluster.diagnostics());
         }
         self.report_crashes(&cluster);
-        let nodes = counted(cluster.nodes().len(), "node");
         if let Some(keep_up) = &self.keep_up
             && keep_up.is_due(self)
         {
-            self.checks().hold(
-                Check::Crashes,
-                format!("{nodes} watched from start to end, and left up{}", excused_exits(&cluster)),
-            );
+            self.note_watched(&cluster, "end, and left up");
             keep_up.keep(cluster);
             return Ok(());
         }
@@ -161,8 +157,7 @@ impl<'a> Session<'a> {
         cluster.stop();
         // A node may also panic while it shuts down.
         self.report_crashes(&cluster);
-        self.checks()
-            .hold(Check::Crashes, format!("{nodes} watched from start to stop{}", excused_exits(&cluster)));
+        self.note_watched(&cluster, "stop");
         cluster.disks().close()
     }
 
@@ -244,6 +239,17 @@ impl<'a> Session<'a> {
         Ok(concluded.result)
     }
 
+    /// Records that every crash `until` that moment has been reported.
+    fn note_watched(&self, cluster: &Cluster, until: &str) {
+        let count = cluster.nodes().len();
+        let mut evidence = format!("{} watched from start to {until}", counted(count, "node"));
+        let excused = excused_exits(cluster);
+        if !excused.is_empty() {
+            evidence += &format!("; excused: {}", excused.join(", "));
+        }
+        self.checks().hold(Check::Crashes, count, evidence);
+    }
+
     fn report_dead_threads(&self) {
         // Maelstrom passes such a node, which has no file in which to accept it.
         let is_routed = self.dir.is_routed();
@@ -283,7 +289,12 @@ impl<'a> Session<'a> {
     }
 
     pub fn now_ns(&self) -> u64 {
-        nanos(self.origin.elapsed())
+        self.ns_of(Instant::now())
+    }
+
+    /// Returns a moment on the run's clock.
+    pub(crate) fn ns_of(&self, moment: Instant) -> u64 {
+        nanos(moment.duration_since(self.origin))
     }
 
     /// Returns the length of the longest fault that has ended.
@@ -324,14 +335,15 @@ impl<'a> Session<'a> {
     /// Records that the cluster does not work as it should. After an error of the harness, a fault may still be active
     /// or a node may be down, so the cluster is not to blame.
     pub(crate) fn report_unavailable(&self, description: impl Into<String>) {
-        self.report_stuck(None, description);
+        self.report_stuck(Problem::new(ProblemKind::NotRecovered, description));
     }
 
-    /// Like [`Session::report_unavailable`], with the node that is to blame, if there is one.
-    pub(crate) fn report_stuck(&self, node: Option<NodeId>, description: impl Into<String>) {
-        let kind =
-            if self.has_problem(Cause::SetUp) { ProblemKind::SetUp } else { ProblemKind::NotRecovered };
-        let problem = Problem { node, at_ns: Some(self.now_ns()), ..Problem::new(kind, description) };
+    /// Like [`Session::report_unavailable`], for a problem that says more.
+    pub(crate) fn report_stuck(&self, mut problem: Problem) {
+        if self.has_problem(Cause::SetUp) {
+            problem = Problem { node: problem.node, ..Problem::new(ProblemKind::SetUp, problem.text) };
+        }
+        problem.at_ns = Some(self.now_ns());
         let is_new = self.problems.locked().iter().all(|earlier| earlier.text != problem.text);
         if is_new {
             self.report(problem);
@@ -413,16 +425,10 @@ impl<'a> Session<'a> {
 }
 
 /// Lists the exits that were no crashes, as the end of a sentence.
-fn excused_exits(cluster: &Cluster) -> String {
+pub(crate) fn excused_exits(cluster: &Cluster) -> Vec<String> {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for exit in cluster.processes().excused_exits() {
         *counts.entry(exit).or_default() += 1;
     }
-    if counts.is_empty() {
-        return String::new();
-    }
-    let exits = Vec::from_iter(
-        counts.into_iter().map(|(exit, count)| format!("{} of {exit}", counted(count, "exit"))),
-    );
-    format!("; excused: {}", exits.join(", "))
+    counts.into_iter().map(|(exit, count)| format!("{} of {exit}", counted(count, "exit"))).collect()
 }

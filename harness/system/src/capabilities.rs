@@ -154,6 +154,8 @@ pub struct Capabilities {
     pub reports_applied: bool,
     /// Whether another node takes over from a leader that has failed.
     pub fails_over: bool,
+    /// Whether it has said so itself. Otherwise that is only the default.
+    pub declares_failover: bool,
     /// Whether a node with a new address can join. Otherwise a membership change removes a node, and adds it
     /// again with an empty data directory.
     pub admits_spares: bool,
@@ -210,6 +212,7 @@ impl Default for Capabilities {
             reports_leader: true,
             reports_applied: false,
             fails_over: true,
+            declares_failover: true,
             admits_spares: true,
             creates_groups: false,
             actions: Vec::new(),

@@ -219,6 +219,11 @@ pub trait System: Send + Sync {
         None
     }
 
+    /// Returns one of `nodes` that only some of the others list as a member, if they can be asked.
+    fn disputed_member(&self, _nodes: &[NodeId]) -> Option<NodeId> {
+        None
+    }
+
     /// Returns whether the views must satisfy Raft's invariants: one leader per term, and equal digests at
     /// equal applied indexes.
     fn has_raft_invariants(&self) -> bool {

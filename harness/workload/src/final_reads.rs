@@ -3,6 +3,8 @@
 //! Every node that serves reads is asked for every object, because a replica that has diverged shows only to
 //! those who read it. A replica may also just be catching up, so a read is repeated while the nodes disagree.
 //! The retries and the checker both compare each node's last answer, even if it came by a redirection.
+//!
+//! The workload's own clients make the reads. A new one may be a process whose start takes longer than a read may.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -21,11 +23,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const NODE_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The pause between two rounds of reads, while replicas disagree.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
-/// How long the reads of [`super::Generator::final_op`] are started.
-const DEPENDENT_TIME_MAX: Duration = Duration::from_secs(10);
-/// A node gets one reader for so many reads, within the range below. A read through a replicated log can take 100 ms.
+/// A node gets one reader for so many reads, up to the limit below. A read through a replicated log can take 100 ms.
 const READS_PER_READER: usize = 50;
-const READERS_PER_NODE_MIN: usize = 3;
 const READERS_PER_NODE_MAX: usize = 9;
 
 type GiveUp<'a> = &'a (dyn Fn() -> bool + Sync);
@@ -57,26 +56,18 @@ impl Stopped for Vec<Worker> {
     ) -> anyhow::Result<usize> {
         let Some(first) = self.first() else { return Ok(0) };
         let reads = first.part.final_reads()?;
-        let readers = (reads.len() / READS_PER_READER).clamp(READERS_PER_NODE_MIN, READERS_PER_NODE_MAX);
-        let mut replicas = match reads.is_empty() {
-            true => BTreeMap::new(),
-            false => Worker::readers(&self, readers)?,
-        };
-        replicas.retain(|node, _| !down.contains(node));
-        self.retain(Worker::is_roaming);
-        for worker in self.iter_mut() {
-            worker.is_final = true;
-        }
+        let mut replicas = take_readers(&mut self, reads.len(), down)?;
         let (mut pending, mut unread, mut since) = (Vec::from_iter(0..reads.len()), Vec::new(), None);
         let mut answers: BTreeMap<NodeId, Answers> = BTreeMap::new();
         while !pending.is_empty() && !give_up() {
-            let round = concurrently(&mut replicas, |(node, workers)| {
+            let is_silent = |node: &NodeId| answers.get(node).is_some_and(Answers::is_empty);
+            let asked = replicas.iter_mut().filter(|(node, _)| !is_silent(node));
+            let round = concurrently(asked, |(node, workers)| {
                 anyhow::Ok((*node, read(workers, &reads, &pending, NODE_SILENCE_MAX, give_up)?))
             })?;
             for (node, latest) in round {
                 answers.entry(node).or_default().extend(latest);
             }
-            replicas.retain(|node, _| !answers[node].is_empty());
             let of = |at: usize| answers.values().filter_map(move |answers| answers.get(&at));
             if since.is_none() {
                 unread.extend(pending.iter().filter(|at| of(**at).next().is_none()));
@@ -87,11 +78,16 @@ impl Stopped for Vec<Worker> {
             }
             std::thread::sleep(ROUND_PAUSE);
         }
+        self.extend(replicas.into_values().flatten());
+        self.retain(Worker::is_roaming);
+        for worker in self.iter_mut() {
+            worker.begin_final_reads(false);
+        }
         let answered = read(&mut self, &reads, &unread, limit, give_up)?;
         let since = Instant::now();
         concurrently(self.iter_mut(), |worker| {
             while let Some((op, pause)) = worker.part.final_op(worker.number)?
-                && since.elapsed() < DEPENDENT_TIME_MAX
+                && since.elapsed() < limit
                 && !give_up()
             {
                 std::thread::sleep(pause);
@@ -103,6 +99,31 @@ impl Stopped for Vec<Worker> {
         })?;
         Ok(unread.len() - answered.len())
     }
+}
+
+/// Returns the readers of each node that is not `down`. They are taken from `workers`, and are new only where too few fit.
+fn take_readers(
+    workers: &mut Vec<Worker>,
+    reads: usize,
+    down: &[NodeId],
+) -> anyhow::Result<BTreeMap<NodeId, Vec<Worker>>> {
+    let count = reads.div_ceil(READS_PER_READER).min(READERS_PER_NODE_MAX);
+    let mut nodes = Vec::from_iter(workers[0].part.members.keys().copied());
+    nodes.retain(|node| !down.contains(node));
+    let mut wanted = Vec::new();
+    for &node in &nodes {
+        let running = workers.iter().filter(|worker| worker.own_node() == Some(node)).count();
+        wanted.extend(std::iter::repeat_n(node, count.saturating_sub(running)));
+    }
+    let new = Worker::new_readers(workers, &wanted)?;
+    let running =
+        workers.extract_if(.., |worker| worker.own_node().is_some_and(|node| nodes.contains(&node)));
+    let mut readers: BTreeMap<NodeId, Vec<Worker>> = BTreeMap::new();
+    for mut reader in running.chain(new) {
+        reader.begin_final_reads(true);
+        readers.entry(reader.first_node).or_default().push(reader);
+    }
+    Ok(readers)
 }
 
 /// Shares the `pending` reads among workers, until all are answered or none has been for `silence_max`.

@@ -16,10 +16,10 @@ use ordeal_system::op::{Completion, Op};
 
 use super::level::{Demand, Level};
 use super::markers::Markers;
-use super::node_writes::NodeWrites;
+use super::outages::Outages;
 use super::pacer::{Pacer, Rationing};
+use super::progress::Progress;
 use super::relay::{Relay, ReplyLoss};
-use super::service::Service;
 use super::throttle::Throttle;
 use super::traffic::Traffic;
 use super::{Part, Tally, Witness};
@@ -57,8 +57,8 @@ pub struct Observers {
     pub(super) writes: AtomicU64,
     pub(super) tally: Arc<Tally>,
     pub traffic: Traffic,
-    pub service: Service,
-    pub node_writes: Arc<Mutex<NodeWrites>>,
+    pub outages: Outages,
+    pub progress: Mutex<Progress>,
     pub pause: Arc<Pause>,
     pub markers: Arc<Mutex<Markers>>,
     /// Receives the acknowledgements.
@@ -148,6 +148,11 @@ impl Observers {
         self.pacers.contains_key(&Role::Pinned(node))
     }
 
+    /// Returns whether clients of another role only read at a node.
+    pub(super) fn has_readers_beside(&self, role: Role, node: NodeId) -> bool {
+        role != Role::Reader(node) && self.pacers.contains_key(&Role::Reader(node))
+    }
+
     pub(super) fn level_of(&self, role: Role) -> LoadLevel {
         self.level.locked().of(role)
     }
@@ -157,7 +162,7 @@ impl Observers {
         let result = change(&mut level);
         self.pacers.iter().for_each(|(role, pacer)| pacer.set_paused(level.of(*role) == LoadLevel::Silence));
         if level.load != LoadLevel::Full {
-            self.service.interrupt_outages();
+            self.outages.interrupt();
         }
         result
     }
@@ -190,7 +195,7 @@ impl Observers {
 
     /// Counts an operation of a client that is pinned to `node`.
     pub(super) fn note_sent(&self, client: usize, op: &Op, node: Option<NodeId>) {
-        self.service.note_sent(op.is_write());
+        self.outages.note_sent(op.is_write());
         self.witness.get().inspect(|witness| witness.note_sent(op));
         let Some((node, counts)) = node.and_then(|node| self.nodes.get_key_value(&node)) else { return };
         if !op.is_write() {
@@ -209,7 +214,7 @@ impl Observers {
     ) {
         self.witness.get().inspect(|witness| witness.note_completed(op, completion));
         if completion.is_ok() {
-            self.service.note_success(op.has_written(completion));
+            self.outages.note_success(op.has_written(completion));
         }
         if self.throttle.is_some() && op.is_write() {
             self.traffic.note_ended(client, completion.is_ok());
@@ -261,8 +266,8 @@ impl Observers {
             writes: AtomicU64::new(0),
             tally: Arc::default(),
             traffic: Traffic::default(),
-            service: Service::default(),
-            node_writes: Arc::default(),
+            outages: Outages::default(),
+            progress: Mutex::default(),
             pause: Arc::default(),
             markers: Arc::clone(&part.setup.markers),
             hub: OnceLock::new(),

@@ -92,6 +92,11 @@ impl Part {
         self.entry.is_key_value()
     }
 
+    /// Returns whether an operation is a read that any client may send again, without the generator.
+    pub(super) fn is_repeatable(&self, op: &Op) -> bool {
+        self.entry.builtin().is_some() && op.is_read() && (op.call().is_some() || op.f == "read")
+    }
+
     pub(super) fn name(&self) -> &str {
         &self.name
     }

@@ -30,6 +30,7 @@ use super::journal::Sender;
 use super::key_value::{self, KeyValue};
 use super::observers::{Observers, Role};
 use super::pacer::Pacer;
+use super::progress::Attempt;
 use super::registry::Entry;
 use super::{Clients, Context, KeyPool, Part, Setup, Stopped, padding};
 
@@ -80,7 +81,7 @@ pub struct Worker {
     pub(super) part: Arc<Part>,
     role: Role,
     /// The node with which it began.
-    first_node: NodeId,
+    pub(super) first_node: NodeId,
     observers: Arc<Observers>,
     /// Its name in the history, and the step by which that grows after an unknown outcome.
     process: u64,
@@ -89,6 +90,8 @@ pub struct Worker {
     pub(super) timeout: Duration,
     rng: Pcg64Mcg,
     pub(super) is_final: bool,
+    /// Whether it asks only that node, which then answers for each of its operations.
+    stays_at_first_node: bool,
     /// Whether its connection may hold messages that it has not acknowledged.
     has_dequeued: bool,
 }
@@ -151,10 +154,10 @@ impl Workers {
             let routing = if role.node().is_some() { Routing::Pinned } else { Routing::Any };
             let worker = Worker::new(&part, &observers, number, role, routing)?;
             let mut worker = Worker { stride: count.into(), ..worker };
-            observers.service.note_client(worker.first_node);
+            observers.progress.locked().note_client(worker.first_node);
             // Without a probe, only an operation shows that a client's process has started.
             if !part.system.capabilities().takes_probe_writes {
-                let (op, since) = (worker.draw()?, Instant::now());
+                let (op, since) = (worker.draw(false)?, Instant::now());
                 worker.perform_while(op, &|| since.elapsed() < WARM_UP_TIME_MAX)?;
             }
             anyhow::Ok(worker)
@@ -238,6 +241,7 @@ impl Worker {
             observers: Arc::clone(observers),
             rng: generator(part.setup.settings.seed, Stream::Lane(number)),
             is_final: false,
+            stays_at_first_node: false,
             has_dequeued: false,
         })
     }
@@ -250,18 +254,32 @@ impl Worker {
         Ok(Worker { process, ..Worker::new(&Arc::new(part), &observers, 0, role, routing)? })
     }
 
-    /// Creates `count` final readers for each node, with names that none of the `workers` will reach.
-    pub(super) fn readers(workers: &[Worker], count: usize) -> anyhow::Result<BTreeMap<NodeId, Vec<Worker>>> {
+    /// Creates a final reader for each entry of `wanted`, with names that none of the `workers` will reach.
+    pub(super) fn new_readers(workers: &[Worker], wanted: &[NodeId]) -> anyhow::Result<Vec<Worker>> {
         let Worker { part, observers, stride, .. } = &workers[0];
         let first =
             workers.iter().map(|worker| worker.process).max().unwrap_or(0) + READER_NAMES_GAP * stride;
-        let (mut readers, stride) = (BTreeMap::<_, Vec<_>>::new(), (count * part.members.len()) as u64);
-        for (number, &node) in (0..).zip(part.members.keys().cycle().take(count * part.members.len())) {
+        let mut readers = Vec::new();
+        for (number, &node) in (0..).zip(wanted) {
             let reader = Worker::new(part, observers, number, Role::Reader(node), Routing::Replica)?;
             let process = first + u64::from(number);
-            readers.entry(node).or_default().push(Worker { process, stride, is_final: true, ..reader });
+            readers.push(Worker { process, stride: wanted.len() as u64, ..reader });
         }
         Ok(readers)
+    }
+
+    /// Returns the node whose final reads the worker can make. One whose client finds its own way has none.
+    pub(super) fn own_node(&self) -> Option<NodeId> {
+        self.client.next_node().map(|_| self.first_node)
+    }
+
+    /// Makes the following operations final reads. With `at_first_node`, they all go there.
+    pub(super) fn begin_final_reads(&mut self, at_first_node: bool) {
+        self.is_final = true;
+        self.stays_at_first_node = at_first_node;
+        if !self.part.is_key_value() {
+            self.timeout = self.timeout.max(COLLECTION_TIMEOUT_MIN);
+        }
     }
 
     pub(super) fn is_roaming(&self) -> bool {
@@ -272,18 +290,18 @@ impl Worker {
         let mut failures = 0;
         while pacer.acquire(&mut self.rng) {
             self.read_markers()?;
-            let watch = self.observers.service.watch_of(self.first_node).filter(|_| failures == 0);
-            if watch.is_some() && self.client.return_to_first_node() {
-                // Guarantees of a session do not hold across nodes.
-                self.process += self.stride;
+            let is_watched = failures == 0 && self.observers.progress.locked().is_watched(self.first_node);
+            // Reads that hang must not keep a node from showing that it takes writes.
+            let leaves_reads = is_watched && self.observers.has_readers_beside(self.role, self.first_node);
+            if is_watched {
+                if !leaves_reads {
+                    self.read_old_keys()?;
+                }
+                self.return_to_first_node();
             }
-            let op = self.draw()?;
-            let is_write = op.is_write();
+            let op = self.draw(leaves_reads)?;
             let completion = self.perform_while(op, &|| !pacer.is_stopped())?;
             let is_ok = completion.is_ok();
-            if let Some(watch) = watch {
-                self.observers.service.note_outcome(watch, self.first_node, is_write, is_ok);
-            }
             // A node that is stuck must not keep the worker from the others.
             failures = if is_ok || !self.is_roaming() { 0 } else { (failures + 1) % self.part.members.len() };
             pacer.release(Some(&completion));
@@ -300,22 +318,43 @@ impl Worker {
         };
         loop {
             let Some(op) = self.observers.markers.locked().next_read(node) else { return Ok(()) };
-            if self.is_roaming() && self.client.return_to_first_node() {
-                self.process += self.stride;
-            }
+            self.return_to_first_node();
             let completion = self.invoke_once(&op)?;
             self.observers.markers.locked().complete_read(node, &op, &completion);
         }
     }
 
-    fn draw(&mut self) -> anyhow::Result<Op> {
+    /// Reads the keys that the worker's node must show that it still serves, until one fails.
+    fn read_old_keys(&mut self) -> anyhow::Result<()> {
+        if self.role.node().or(self.own_node()).is_none() {
+            return Ok(());
+        }
+        let due = self.observers.progress.locked().due_reads(self.first_node);
+        for op in due {
+            self.return_to_first_node();
+            if !self.attempt(&op)?.is_ok() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn return_to_first_node(&mut self) {
+        if self.client.return_to_first_node() {
+            // Guarantees of a session do not hold across nodes.
+            self.process += self.stride;
+        }
+    }
+
+    fn draw(&mut self, leaves_reads: bool) -> anyhow::Result<Op> {
         let (client, process, load) = (self.number, self.process, self.observers.level_of(self.role));
         // A burst may break a silence, but a write would wake an idle node before any read reaches it.
         let read_only =
             matches!(self.role, Role::Reader(_)) || matches!(load, LoadLevel::Reads | LoadLevel::Silence);
         let write_percent = self.part.mix.write_percent;
-        let write_only =
-            load == LoadLevel::Writes || (write_percent > 0 && self.rng.random_range(0..100) < write_percent);
+        let write_only = leaves_reads
+            || load == LoadLevel::Writes
+            || (write_percent > 0 && self.rng.random_range(0..100) < write_percent);
         let now = self.part.outlasts_faults.then(Instant::now);
         self.part.next(Context { client, read_only, write_only, process, count: 0, now, rng: &mut self.rng })
     }
@@ -344,11 +383,7 @@ impl Worker {
             self.observers.note_sent(self.number, &op, self.role.node());
             self.has_dequeued |= op.f == "dequeue";
             let sent = Instant::now();
-            let asked = self.role.node().or(self.client.next_node());
-            let completion = self.invoke_once(&op)?;
-            if let Some(node) = asked {
-                self.observers.node_writes.locked().note(node, &op, &completion, Instant::now());
-            }
+            let completion = self.attempt(&op)?;
             self.observers.note_latency(&op, &completion, sent);
             let node = self.client.node().or(self.role.node());
             self.observers.note_completed(self.number, &op, &completion, node);
@@ -363,8 +398,21 @@ impl Worker {
         }
     }
 
+    /// Like [`Worker::invoke_once`], and counts the operation as progress or as a miss.
+    fn attempt(&mut self, op: &Op) -> anyhow::Result<Completion> {
+        let node = self.role.node().or(self.client.next_node());
+        let sent = Instant::now();
+        let completion = self.invoke_once(op)?;
+        let attempt = Attempt { node, op, completion: &completion, sent, ended: Instant::now() };
+        self.observers.progress.locked().note(attempt, self.part.is_repeatable(op));
+        Ok(completion)
+    }
+
     /// Performs and records one operation.
     pub(super) fn invoke_once(&mut self, op: &Op) -> anyhow::Result<Completion> {
+        if self.stays_at_first_node {
+            self.return_to_first_node();
+        }
         let (journal, padded) = (&self.part.journal, padding::expand(op));
         let sender =
             Sender { process: self.process, node: None, is_final: self.is_final, is_error_expected: false };
@@ -381,7 +429,11 @@ impl Worker {
         self.part.integers.restore(&mut completion);
         // A final read counts for the node that was asked, even if it fails. The server that it was redirected to may
         // be deposed, and could then never be asked again.
-        let asked = self.role.node().filter(|_| self.is_final);
+        let asked = match (self.stays_at_first_node, self.is_final) {
+            (true, _) => Some(self.first_node),
+            (false, true) => self.role.node(),
+            (false, false) => None,
+        };
         let node = asked.or(self.client.node().filter(|_| completion.is_ok())).map(|node| node.to_string());
         journal.complete(id, Sender { node: node.as_deref(), ..sender }, op, &completion, None)?;
         self.observers.tally.note(&completion);

@@ -72,6 +72,24 @@ fn assertion<'a>(summary: &'a Value, message: &str) -> &'a Value {
     all.iter().find(|it| it["message"] == message).unwrap_or_else(|| panic!("no {message} in {all:?}"))
 }
 
+#[test]
+#[ignore = "long"]
+fn a_command_that_never_succeeds_again_fails_the_run() {
+    let system = IDLE_NODE
+        .replace("timeout = ", "harmless_exit_code = 75\nenv.BROKEN = '{{ here }}/broken'\ntimeout = ")
+        .replace(
+            r#"["sleep", "1000"]"#,
+            "['sh', '-c', '[ -e up ] && touch {{ here }}/broken; touch up; exec sleep 1000']",
+        );
+    let scripts =
+        [("parallel_driver_pay", "[ ! -e $BROKEN ] || exit 75"), ("parallel_driver_browse", "true")];
+    let Some(example) = project(&[], &system, &scripts) else { return };
+    example.write("faults", "set nodes 1\nset rate 40\nset time 1s\n0 on answer 30: kill n1 for 0.1\n");
+    let summary = example.json("run --system system.toml --schedule faults --until ops=90", 12);
+    let signature = &summary["problems"][0]["signature"];
+    assert_eq!(signature, "cluster failure: `parallel_driver_pay` no longer succeeds", "{summary:#}");
+}
+
 /// Each command fails if it runs at the wrong time.
 #[test]
 fn each_kind_of_command_runs_when_its_prefix_says() {

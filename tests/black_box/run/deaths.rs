@@ -32,6 +32,15 @@ fn a_panic_at_a_stop_is_a_crash_unless_it_is_accepted() {
 }
 
 #[test]
+fn the_summary_lists_the_exits_that_it_has_excused() {
+    let Some(example) = system("accepted_crashes = ['closed channel']", "stop n1 for 0.1") else { return };
+    let handler = "lambda *_: print('panic: close of closed channel', flush=True) or os._exit(2)";
+    with_code(&example, &format!("import signal\nsignal.signal(signal.SIGTERM, {handler})"));
+    let text = example.run(RUN).exits(0).stdout;
+    assert!(text.contains("  excused      1 exit of n1 (exit code 2, accepted)"), "{text}");
+}
+
+#[test]
 fn a_fault_that_a_node_has_outlived_excuses_only_an_exit_that_names_its_error() {
     // The server aborts at its tenth write after the limit has been lifted.
     let code = |text: &str| {
@@ -58,6 +67,7 @@ threading.Thread(target=watch, daemon=True).start()"#
         with_code(&example, &code(text));
         let summary = example.json("run --system system.toml --schedule faults --until ops=300", exit);
         assert!(summary["checks"].to_string().contains(evidence), "{summary:#}");
+        assert_eq!(summary["coverage"]["excused_exits"].is_array(), exit == 0, "{summary:#}");
     }
 }
 

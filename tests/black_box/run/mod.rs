@@ -13,6 +13,7 @@ mod loss;
 mod masking;
 mod models;
 mod mutants;
+mod progress;
 mod restrictions;
 mod rust_api;
 mod scenarios;

@@ -11,7 +11,7 @@ const KILL_N2: &str = "set time 2s\n0.5 kill n2 for 0.2";
 
 /// The example system, with these `keys` in place of its workloads. Its server runs the Python lines `code` before it
 /// listens, which can use `name` and the number of earlier `starts`.
-fn system(keys: &str, code: &str, schedule: &str) -> Example {
+pub(super) fn system(keys: &str, code: &str, schedule: &str) -> Example {
     let example = Example::new();
     example.edit("system.toml", WORKLOADS, keys);
     example.edit("system.toml", "rate = 200", "rate = 60");
@@ -22,13 +22,13 @@ fn system(keys: &str, code: &str, schedule: &str) -> Example {
     example
 }
 
-fn can_run() -> bool {
+pub(super) fn can_run() -> bool {
     require(&[Need::KernelNetwork, Need::Program("python3")])
 }
 
 /// Runs the schedule, and asserts that it has one problem for each of these texts.
 #[track_caller]
-fn assert_problems(example: &Example, code: i32, expected: &[&str]) -> Value {
+pub(super) fn assert_problems(example: &Example, code: i32, expected: &[&str]) -> Value {
     let summary = example.json("run --schedule schedule", code);
     let problems = summary["outcome"]["problems"].as_array().unwrap();
     assert_eq!(

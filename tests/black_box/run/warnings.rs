@@ -71,7 +71,7 @@ fn kinds(summary: &Value) -> Vec<&str> {
 
 #[test]
 #[ignore = "long"]
-fn two_leaders_fail_a_run_which_also_warns_of_a_dead_thread_and_a_node_without_writes() {
+fn two_leaders_and_a_node_without_writes_fail_a_run_which_also_warns_of_a_dead_thread() {
     let leader =
         "leader = { command = ['sh', '-c', '[ {{ name }} = n1 -o -e {{ here }}/broken ]'], timeout = '10s' }";
     let Some(example) = system(leader, "refuses = name == 'n2'\nlags = lambda key: False") else { return };
@@ -79,16 +79,16 @@ fn two_leaders_fail_a_run_which_also_warns_of_a_dead_thread_and_a_node_without_w
     assert!(brief.lines().count() <= 12, "{brief}");
 
     let summary = example.json("show", 0);
-    assert_eq!(kinds(&summary), ["dead-thread", "no-writes"], "{summary:#}");
+    assert_eq!(kinds(&summary), ["dead-thread"], "{summary:#}");
     assert_eq!(summary["problems"][0]["signature"], "cluster failure: more leaders than before the faults");
-    let nodes = Vec::from_iter((0..2).map(|at| &summary["warning_details"][at]["nodes"]));
-    assert_eq!(nodes, [&json!([2]), &json!([2])]);
+    assert_eq!(summary["problems"][1]["signature"], "cluster failure: a node no longer takes writes");
+    assert_eq!(summary["warning_details"][0]["nodes"], json!([2]));
     assert!(summary["write_availability"]["faults"][0]["gap"].is_object(), "{summary:#}");
 
     let report = example.read("ordeal-runs/latest/report.html");
     assert!(report.contains("write gap"));
     for text in [brief, example.run("show").stdout, summary.to_string(), report] {
-        for evidence in ["KeyError", "2 leaders", "n2 completed no write"] {
+        for evidence in ["KeyError", "2 leaders", "n2 did not recover"] {
             assert!(text.contains(evidence), "`{evidence}` is not in {text}");
         }
     }

@@ -79,11 +79,6 @@ impl Supervisor {
         self.starts.all().into_keys().filter(|&node| self.is_lost(node)).collect()
     }
 
-    /// Returns whether a node was lost because its restarts kept ending early.
-    pub fn keeps_exiting(&self, node: NodeId) -> bool {
-        self.ask(node, |policy, seen| policy.is_lost_at_start(seen, self.start_time()))
-    }
-
     /// Returns whether a majority of each role is not lost.
     pub fn has_quorum(&self) -> bool {
         let lost = |role: &[NodeId]| self.lost().iter().filter(|node| role.contains(node)).count();

@@ -229,12 +229,6 @@ impl Policy {
         self.given_up == Some(Liveness::Lost) || node.last_crash.is_some_and(|at| at >= since)
     }
 
-    /// Returns whether the node is lost, and its latest starts have hung or crashed early.
-    pub(super) fn is_lost_at_start(&self, node: &Observation, start_time: Duration) -> bool {
-        self.given_up == Some(Liveness::Lost)
-            && (node.liveness == Liveness::Hung || is_crash_loop(node, start_time))
-    }
-
     fn spawn(&mut self, node: &Observation, now: Instant) -> Option<Command> {
         if self.is_silent() {
             // Otherwise a crash that recurs would pass for a slow start.

@@ -57,6 +57,9 @@ pub struct Coverage {
     pub weak: Vec<Weakness>,
     /// The nodes on which the run gave up, because they kept crashing or did not recover.
     pub lost_nodes: Vec<String>,
+    /// The exits that a fault has excused or that the user has accepted, each kind with its count.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excused_exits: Vec<String>,
     /// The roles that inherit the port named `client`, and did not listen on it before the first fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub roles_without_client_port: Vec<String>,

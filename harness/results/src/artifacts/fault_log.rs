@@ -23,13 +23,18 @@ pub struct FaultEntry {
 }
 
 /// A fault that has begun.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct VerifiedFault {
     pub number: usize,
     pub kind: FaultKind,
     /// The nodes and the links that it has hit, if it named them.
     pub nodes: Vec<NodeId>,
     pub links: BTreeSet<Link>,
+    /// Whether those links carry nothing at all.
+    pub are_links_silent: bool,
+    pub asked_ns: u64,
+    pub verified_ns: u64,
+    pub undone_ns: Option<u64>,
 }
 
 /// A run's event log with the run's clock.
@@ -66,19 +71,33 @@ impl FaultLog<'_> {
         evidence: Vec<Evidence>,
         done: Option<Entry>,
     ) -> Logged {
-        let verified = VerifiedFault { number: fault, kind, nodes: Vec::new(), links: BTreeSet::new() };
+        let verified_ns = (self.now_ns)();
+        let verified = VerifiedFault {
+            number: fault,
+            kind,
+            nodes: Vec::new(),
+            links: BTreeSet::new(),
+            are_links_silent: false,
+            asked_ns: evidence.iter().map(|step| step.asked_ns).min().unwrap_or(verified_ns),
+            verified_ns,
+            undone_ns: None,
+        };
         self.events.verified.locked().push(verified);
         self.events.write(&Event::FaultBegan { fault, kind, name, links, evidence, done: done.map(Box::new) })
     }
 
-    /// Records what a fault that has begun has hit.
-    pub fn hit(self, fault: usize, nodes: Vec<NodeId>, links: BTreeSet<Link>) {
-        if let Some(verified) = self.events.verified.locked().iter_mut().rfind(|it| it.number == fault) {
-            (verified.nodes, verified.links) = (nodes, links);
-        }
+    /// Records the nodes that a fault has hit, once it has begun.
+    pub fn hit(self, fault: usize, nodes: Vec<NodeId>) {
+        self.update(fault, |verified| verified.nodes = nodes);
+    }
+
+    /// Like [`FaultLog::hit`], for links. They are `silent` if they carry nothing at all.
+    pub fn hit_links(self, fault: usize, links: BTreeSet<Link>, are_silent: bool) {
+        self.update(fault, |verified| (verified.links, verified.are_links_silent) = (links, are_silent));
     }
 
     pub fn undone(self, fault: usize, evidence: Vec<Evidence>) -> Logged {
+        self.update(fault, |verified| verified.undone_ns = Some((self.now_ns)()));
         self.events.write(&Event::FaultUndone { fault, evidence })
     }
 
@@ -90,6 +109,12 @@ impl FaultLog<'_> {
     /// Logs a fault of the plan that was not injected.
     pub fn skipped(self, number: usize, fault: &Fault, reason: &str) -> Logged {
         self.missed(FaultEntry { number, kind: fault.kind, name: fault.to_string() }, reason)
+    }
+
+    fn update(self, fault: usize, change: impl FnOnce(&mut VerifiedFault)) {
+        if let Some(verified) = self.events.verified.locked().iter_mut().rfind(|it| it.number == fault) {
+            change(verified);
+        }
     }
 }
 

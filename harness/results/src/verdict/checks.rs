@@ -26,7 +26,7 @@ pub(super) fn of_histories(checks: &mut Checks, check: &RunCheck, evidence: &str
         Verdict::Valid if broke_off => {}
         Verdict::Valid => match Observations::of(&check.history).warning() {
             Some(reason) => checks.miss(Check::History, reason),
-            None => checks.hold(Check::History, evidence),
+            None => checks.hold(Check::History, report.counts.known(), evidence),
         },
     }
     for problem in check.problems.iter().filter(|problem| problem.cause == Cause::Undecided) {
@@ -40,7 +40,7 @@ pub(super) fn of_histories(checks: &mut Checks, check: &RunCheck, evidence: &str
         checks.miss(Check::SideHistories, reason);
     }
     if !check.valid_sides.is_empty() {
-        checks.hold(Check::SideHistories, check.valid_sides.join(", "));
+        checks.hold(Check::SideHistories, check.valid_sides.len(), check.valid_sides.join(", "));
     }
 }
 
@@ -64,8 +64,8 @@ pub(super) fn of_assertions(checks: &mut Checks, coverage: &Coverage) {
     // An `always` tests nothing until it is evaluated, and a goal such as `sometimes` cannot fail.
     let is_evidence =
         |it: &Assertion| it.kind.ends_with("unreachable") || (it.kind == "always" && it.held > 0);
-    if assertions.all.iter().any(is_evidence) {
-        checks.hold(Check::Assertions, coverage.assertion_counts());
+    if let count @ 1.. = assertions.all.iter().filter(|it| is_evidence(it)).count() {
+        checks.hold(Check::Assertions, count, coverage.assertion_counts());
     } else if let Some(first) = assertions.all.iter().find(|it| it.kind == "always") {
         let reason = format!(
             "no `always` assertion was evaluated, such as: {}; try a workload that reaches one, or a longer --time",
@@ -80,7 +80,7 @@ pub(super) fn of_commands(checks: &mut Checks, commands: &CommandCounts) {
     let names = commands.unfinished(Kind::is_check);
     if names.is_empty() {
         let count = commands.succeeded.values().sum::<u64>();
-        checks.hold(Check::Commands, format!("{count} exited with 0"));
+        checks.hold(Check::Commands, count, format!("{count} exited with 0"));
         return;
     }
     let remedy = if names.iter().all(|name| Kind::of(name) == Some(Kind::Finally)) {
@@ -105,5 +105,5 @@ pub fn of_requirements(checks: &mut Checks, required: &Required, commands: Optio
         let reason = format!("{first}; try a longer --time, or more operations before each fault");
         checks.miss(Check::Availability, reason);
     }
-    checks.hold(Check::Availability, counted(required.count, "limit"));
+    checks.hold(Check::Availability, required.count, counted(required.count, "limit"));
 }

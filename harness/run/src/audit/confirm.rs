@@ -125,7 +125,7 @@ impl Confirmation<'_> {
         };
         if let count @ 1.. = counts.crash_states_restarted + counts.refuted {
             let evidence = format!("{count} restarts from a simulated crash kept the acknowledged writes");
-            run.session.checks().hold(Check::Durability, evidence);
+            run.session.checks().hold(Check::Durability, count, evidence);
         }
         counts.notes = audit.notes.locked().clone();
         run.coverage.locked().audit = Some(counts);

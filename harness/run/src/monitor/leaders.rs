@@ -87,6 +87,10 @@ impl Leaders {
         excesses
     }
 
+    pub(super) fn has_new_claim(&self, since_ns: u64) -> bool {
+        self.claims.values().any(|claim| claim.since_ns >= since_ns)
+    }
+
     fn claims_since(&self, group: u32, since_ns: u64) -> impl Iterator<Item = (NodeId, &Claim)> {
         let claims = self.claims.range((group, NodeId(0))..=(group, NodeId(u32::MAX)));
         let alive = claims.filter(move |(_, claim)| claim.confirmed_ns >= since_ns);

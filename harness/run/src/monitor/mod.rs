@@ -82,6 +82,11 @@ impl Monitor {
         self.state.locked().leaders.excesses(nodes, first_fault_ns, now_ns)
     }
 
+    /// Returns whether a node has begun to lead since this time, and still does.
+    pub(super) fn has_new_leader(&self, since_ns: u64) -> bool {
+        self.state.locked().leaders.has_new_claim(since_ns)
+    }
+
     pub(super) fn violations(&self) -> Vec<String> {
         self.state.locked().invariants.broken.clone()
     }

@@ -224,7 +224,7 @@ impl Changes<'_> {
             Attempt::Verified => {
                 self.log().began(fault, BTreeSet::new(), change.evidence.clone(), done)?;
                 // Only the first role has an admin API.
-                self.log().hit(change.fault, vec![NodeId(1)], BTreeSet::new());
+                self.log().hit(change.fault, vec![NodeId(1)]);
             }
             Attempt::Missed(NotVerified { action, reason, .. }) => {
                 self.log().missed(fault, &format!("{action}: {reason}"))?;

@@ -221,11 +221,14 @@ impl<'a> Injector<'a> {
         let entry = FaultEntry { number, kind: active.kind, name: active.name.clone() };
         let actions: Vec<&Action> = active.steps().iter().map(|step| &step.action).collect();
         let cut = cut_links(&actions);
-        let hit_links = cut.iter().copied().chain(merged_impairments(&actions).into_keys()).collect();
+        let impaired = merged_impairments(&actions);
+        let are_links_silent = impaired.values().all(|(impairment, _)| impairment.hold);
+        let hit_links = cut.iter().copied().chain(impaired.into_keys()).collect();
         let hit_nodes = active.nodes.clone();
         self.active.insert(number, active);
         self.log.began(entry, cut, evidence.clone(), executed)?;
-        self.log.hit(number, hit_nodes, hit_links);
+        self.log.hit(number, hit_nodes);
+        self.log.hit_links(number, hit_links, are_links_silent);
         Ok(Outcome::Began(evidence))
     }
 

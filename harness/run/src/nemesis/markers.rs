@@ -14,7 +14,8 @@ use ordeal_workload::Observers;
 
 use crate::session::Session;
 
-/// The time in which the replicas of a healed cluster may converge, as in the final reads.
+/// The time in which the replicas of a healed cluster may converge, unless the system declares more. It only ends the faults:
+/// the final reads wait in full.
 const CONVERGENCE_TIME: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
@@ -69,7 +70,8 @@ impl Convergence<'_> {
 
     /// Ends the faults if the replicas of a healed cluster do not converge.
     pub fn require(&self) {
-        let Some(node) = self.laggard(CONVERGENCE_TIME) else { return };
+        let declared = self.session.system.capabilities().recovery_timeout.unwrap_or_default();
+        let Some(node) = self.laggard(CONVERGENCE_TIME.max(declared)) else { return };
         let name = self.session.names.label(node);
         let line = format!("{name} has recovered with other data than its peers, so the faults end here");
         self.session.screen.say(&line);

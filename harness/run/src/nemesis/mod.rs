@@ -42,6 +42,7 @@ pub(crate) use self::tolerated::make_tolerated;
 pub(crate) use self::trigger::check_triggers;
 use crate::episodes;
 use crate::goals::GoalWatch;
+use crate::recovery::Failovers;
 use crate::state::RunState;
 use crate::watchdog::Watchdog;
 
@@ -158,10 +159,11 @@ impl FaultDriver<'_> {
                 let log = FaultLog { events: &run.session.events, now_ns: &now_ns };
                 let entries = run.spec.entries.clone();
                 let await_gaps = || returns.await_gaps();
+                let await_service = || Failovers { run, cluster: target, clients }.await_service();
                 let schedule = TimedFaults::new(run.spec.settings(), entries, target, log, &active_faults)
                     .without(run.spec.excluded)
                     .ending_at(cutoff)
-                    .awaiting(&await_gaps);
+                    .awaiting(&await_gaps, &await_service);
                 ended(schedule.run(start, run.session.stop).map(|()| None))
             }));
             let results = threads.into_iter().map(|thread| thread.join().ok()).collect();

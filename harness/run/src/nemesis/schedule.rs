@@ -37,6 +37,8 @@ pub(crate) struct TimedFaults<'a> {
     first_leader: Option<NodeId>,
     /// Blocks while a healed cluster is not ready for its next fault.
     await_cluster: &'a dyn Fn(),
+    /// Blocks while the active faults must be held.
+    await_service: &'a dyn Fn(),
     cutoff: Option<Cutoff<'a>>,
 }
 
@@ -73,6 +75,7 @@ impl<'a> TimedFaults<'a> {
             watches: BTreeMap::new(),
             first_leader: None,
             await_cluster: &|| {},
+            await_service: &|| {},
             cutoff: None,
         }
     }
@@ -88,9 +91,10 @@ impl<'a> TimedFaults<'a> {
         TimedFaults { cutoff, ..self }
     }
 
-    /// Calls `await_cluster` before each fault that begins alone. The rest of the schedule moves by the time that it takes.
-    pub(super) fn awaiting(self, await_cluster: &'a dyn Fn()) -> Self {
-        TimedFaults { await_cluster, ..self }
+    /// Calls `await_cluster` before each fault that begins alone, and `await_service` before each that ends. The rest of the
+    /// schedule moves by the time that they take.
+    pub(super) fn awaiting(self, await_cluster: &'a dyn Fn(), await_service: &'a dyn Fn()) -> Self {
+        TimedFaults { await_cluster, await_service, ..self }
     }
 
     /// Injects and undoes all faults, with times relative to `start`. Once `stop` is set, injects no more and
@@ -112,9 +116,14 @@ impl<'a> TimedFaults<'a> {
             }
             stop.wait_until(due);
             // A node that a trigger holds cannot wait.
-            if step == Step::Begin && self.injector.active().is_empty() && self.watches.is_empty() {
+            if self.watches.is_empty() {
                 let since = Instant::now();
-                (self.await_cluster)();
+                let active = self.injector.active();
+                match step {
+                    Step::Begin if active.is_empty() => (self.await_cluster)(),
+                    Step::Undo if active.contains(&number) => (self.await_service)(),
+                    Step::Begin | Step::Undo => {}
+                }
                 start += since.elapsed();
             }
             let is_stopped = stop.is_set();

@@ -20,6 +20,11 @@ pub(super) enum Ability {
     ShowsWrites,
     /// It answers the workload's clients.
     Serves,
+    TakesWrites,
+    /// It reads keys of the workload that it has served before.
+    ServesOldKeys,
+    /// No kind of operation keeps failing there.
+    PerformsEachKind,
     /// It leads no group whose membership change or migration is open.
     FinishesChanges,
 }
@@ -39,6 +44,9 @@ impl Ability {
             Ability::Reads => "answers no reads",
             Ability::ShowsWrites => "does not show new writes",
             Ability::Serves => "answers no clients",
+            Ability::TakesWrites => "no longer takes writes",
+            Ability::ServesOldKeys => "no longer reads keys that it has served",
+            Ability::PerformsEachKind => "no longer performs a kind of operation",
             Ability::FinishesChanges => "does not finish a membership change or migration",
         }
     }
@@ -48,6 +56,10 @@ impl Abilities {
     /// Returns whether it is new.
     pub(super) fn add(&mut self, ability: Ability, node: NodeId) -> bool {
         self.0.insert((ability, node))
+    }
+
+    pub(super) fn extend(&mut self, other: &Abilities) {
+        self.0.extend(&other.0);
     }
 
     pub(super) fn has(&self, ability: Ability, node: NodeId) -> bool {

@@ -6,9 +6,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use ordeal_base::threads::Lock;
 use ordeal_client::wire::NodeId;
 use ordeal_system::NodeRole;
-use ordeal_workload::Sample;
+use ordeal_workload::progress::Sample;
 
 use super::abilities::{Abilities, Ability};
 use super::{Check, LONG_WAIT, stall_limit};
@@ -89,14 +90,15 @@ impl Check<'_> {
         }
     }
 
-    /// If no probe can read, waits until the clients get answers, and notes the nodes that give them.
+    /// If no probe can read, waits until the clients have shown which nodes answer them.
     pub(crate) fn sample_clients(mut self) {
         let Some(clients) = self.clients.filter(|_| self.needs_clients()) else { return };
-        let (service, nodes) = (&clients.service, &self.cluster.serving_nodes());
-        service.watch(nodes);
+        let nodes = &self.cluster.serving_nodes();
+        let sample = |node| clients.progress.locked().sample(node);
+        clients.progress.locked().watch(nodes, Instant::now());
         let (least, most) = self.baseline_times();
         let is_sampled = || {
-            let is_settled = |&node: &NodeId| match service.sample(node) {
+            let is_settled = |&node: &NodeId| match sample(node) {
                 Sample::Reliable | Sample::NoClient => true,
                 Sample::Unreliable => self.since.elapsed() >= least,
                 Sample::Doubtful | Sample::TooSmall => false,
@@ -107,9 +109,8 @@ impl Check<'_> {
         };
         let wait = self.cluster.supervisor().waits().begin("the first answers to the clients");
         while !is_sampled() && self.since.elapsed() < most && !(self.give_up)() {
-            if let Some(node) = nodes
-                .iter()
-                .find(|&&node| matches!(service.sample(node), Sample::Doubtful | Sample::TooSmall))
+            if let Some(node) =
+                nodes.iter().find(|&&node| matches!(sample(node), Sample::Doubtful | Sample::TooSmall))
             {
                 wait.set(&format!("{node} to answer enough requests before the first fault"));
             }
@@ -117,13 +118,8 @@ impl Check<'_> {
         }
         // A workload that is not built in may run out of writes that can succeed.
         self.state.had_writes = clients.writes() > 0 && self.run.workloads[0].builtin().is_some();
-        for &node in nodes {
-            match service.sample(node) {
-                Sample::Reliable => _ = self.state.baseline.add(Ability::Serves, node),
-                Sample::TooSmall => self.state.unchecked_nodes.push(node),
-                Sample::Doubtful | Sample::Unreliable | Sample::NoClient => {}
-            }
-        }
+        self.state.unchecked_nodes =
+            nodes.iter().copied().filter(|&node| sample(node) == Sample::TooSmall).collect();
     }
 
     /// Returns the shortest and the longest wait for a node that does not show an ability.

@@ -5,17 +5,13 @@
 //!
 //! After a violation, the result of a run outside a night is settled. The shorter wait then leaves the recovery not evaluated.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ordeal_base::threads::Lock;
-use ordeal_base::units::nanos;
-use ordeal_client::wire::NodeId;
 use ordeal_output::checks;
-use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_results::artifacts::{Warning, WarningKind};
 
-use super::{Ability, Check, STALL_MIN, describe_outage};
+use super::{Ability, Check, Missing, STALL_MIN};
 use crate::request::AfterFailure;
 
 /// The shorter wait is the longest of this time, so many failovers and so many starts.
@@ -29,12 +25,7 @@ const VIOLATION_WAITS_MAX: u32 = 2;
 
 impl Check<'_> {
     /// Ends the run if it has stalled for the shorter wait, and a known failure explains that.
-    pub(super) fn abandon_if_known(
-        &mut self,
-        missing: &BTreeMap<NodeId, Ability>,
-        stall: Duration,
-        limit: Duration,
-    ) -> bool {
+    pub(super) fn abandon_if_known(&mut self, missing: &Missing, stall: Duration, limit: Duration) -> bool {
         if stall < self.shorter_wait(WAIT_FAILOVERS) {
             return false;
         }
@@ -51,7 +42,7 @@ impl Check<'_> {
     /// Ends the run if it has seen a violation or is a canary, and has waited for the shorter time.
     pub(super) fn abandon_after_violation(
         &mut self,
-        missing: &BTreeMap<NodeId, Ability>,
+        missing: &Missing,
         stall: Duration,
         waited: Duration,
     ) -> bool {
@@ -59,15 +50,12 @@ impl Check<'_> {
         if stall < wait && waited < VIOLATION_WAITS_MAX * wait {
             return false;
         }
-        let obstacle = match self.obstacle(missing) {
-            Some((node, ability)) => format!("{node} {}", ability.lack()),
-            None => "the cluster takes no writes".to_owned(),
-        };
+        let obstacle = self.obstacle(missing);
         let cause = if self.run.monitor.violation_seen().is_some() { "the violation" } else { "the night" };
         let message =
             format!("{obstacle} after {} s; {cause} cut the wait for recovery short", waited.as_secs());
         let session = &self.run.session;
-        let since_ns = nanos(self.since.duration_since(session.origin));
+        let since_ns = session.ns_of(self.since);
         session.checks().miss(checks::Check::Recovery, &message);
         session.warn(Warning::new(
             WarningKind::RecoveryCutShort,
@@ -81,7 +69,7 @@ impl Check<'_> {
     }
 
     /// Returns the longest stall that is allowed, if the run need not wait in full.
-    pub(super) fn wait_after_violation(&self, missing: &BTreeMap<NodeId, Ability>) -> Option<Duration> {
+    pub(super) fn wait_after_violation(&self, missing: &Missing) -> Option<Duration> {
         match (self.run.spec.guidance.after_failure, self.run.monitor.violation_seen()) {
             (AfterFailure::Finish, _) | (AfterFailure::Hurry, None) => return None,
             // To prove that a canary is stuck would say nothing about the real system.
@@ -110,33 +98,15 @@ impl Check<'_> {
         Duration::from_millis(self.run.coverage.locked().failover_ms.unwrap_or(0))
     }
 
-    fn abandon(&mut self, missing: &BTreeMap<NodeId, Ability>) {
+    fn abandon(&mut self, missing: &Missing) {
         self.run.session.stop.set();
-        if self.survey.takes_writes {
-            // The other nodes still get their final reads.
-            for &node in missing.keys() {
-                self.cluster.supervisor().mark_lost(node);
-            }
-        } else {
-            self.state.is_down = true;
-        }
+        self.write_off(missing);
     }
 
     /// Returns a line of `known`, if a report after `limit` would have only failures that are listed there.
-    fn known_signature(
-        &self,
-        known: &[String],
-        missing: &BTreeMap<NodeId, Ability>,
-        limit: Duration,
-    ) -> Option<String> {
-        let reasons = if self.survey.takes_writes {
-            missing.iter().map(|(&node, &ability)| self.describe_stuck_node(node, ability, limit)).collect()
-        } else {
-            vec![describe_outage(missing, limit)]
-        };
+    fn known_signature(&self, known: &[String], missing: &Missing, limit: Duration) -> Option<String> {
         let mut signature = None;
-        for reason in reasons {
-            let problem = Problem::new(ProblemKind::NotRecovered, reason);
+        for problem in self.problems(missing, limit) {
             signature = Some(known.iter().find(|line| problem.signature == **line)?);
         }
         signature.cloned()

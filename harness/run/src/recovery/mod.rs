@@ -2,13 +2,26 @@
 //! did before the first fault.
 //!
 //! The check injects nothing, because an election or a restart cures most stuck nodes. It waits for as long as anything
-//! gets better. `probes` observes the nodes, `baseline` notes what they do at first, and `abilities` compares the two.
-//! `known` ends the wait early for a failure that a night has already confirmed, and after a violation.
+//! gets better.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `probes`, `clients` | Observe each node, with probes and with the workload's own operations |
+//! | `baseline`, `abilities` | Note what the nodes do at first, and compare the two |
+//! | `flaws` | Finds what is wrong with the cluster as a whole |
+//! | `failover`, `absence` | Make the same wait before a fault ends, if only a minority is away |
+//! | `stall`, `known` | Time the wait, and end it early for a failure that is already known |
+//! | `report` | Says what the check waits for, and what it has found |
 
 mod abilities;
+mod absence;
 mod baseline;
+mod clients;
+mod failover;
+mod flaws;
 mod known;
 mod probes;
+mod report;
 mod stall;
 
 use std::collections::BTreeMap;
@@ -16,17 +29,17 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use ordeal_base::threads::Lock;
-use ordeal_base::units::nanos;
 use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_output::checks;
-use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 use ordeal_output::progress::explain;
-use ordeal_results::artifacts::Event;
 use ordeal_workload::Observers;
 
 use self::abilities::{Abilities, Ability};
+use self::clients::Duties;
+pub(super) use self::failover::Failovers;
+use self::flaws::Flaw;
 pub(super) use self::probes::client_setup;
 use self::probes::{Probes, Survey};
 pub(super) use self::stall::{STARVED_SHARE_MAX, StallClock, Times, Usage};
@@ -51,6 +64,8 @@ pub(super) struct Recovery {
     state: Mutex<State>,
     /// The progress line during a long wait. It has its own lock, because a check holds the other one while it waits.
     waiting_for: Mutex<Option<String>>,
+    /// When the last check that found everything in order began.
+    recovered_ns: Mutex<Option<u64>>,
 }
 
 /// The state of the check, from one healing to the next.
@@ -66,8 +81,13 @@ struct State {
     is_down: bool,
     /// Whether a wait was ended because of a violation. The cluster may merely have been slow.
     was_cut_short: bool,
+    /// Whether a flaw has been reported, and whether a failover that the system may not have was awaited in vain.
+    has_flaw: bool,
+    doubts_failover: bool,
     /// The nodes that got too few operations before the first fault for a check that they serve clients again.
     unchecked_nodes: Vec<NodeId>,
+    /// The nodes that were never seen to work.
+    idle_nodes: Vec<NodeId>,
 }
 
 /// One use of the check.
@@ -79,22 +99,47 @@ pub(super) struct Check<'a> {
     give_up: &'a dyn Fn() -> bool,
     state: MutexGuard<'a, State>,
     survey: Survey,
+    duties: Duties,
+    /// The flaws at the last poll.
+    flaws: Vec<Flaw>,
+    last_excess: Option<Flaw>,
+    polls_without_excess: u32,
     since: Instant,
     /// How long the faults lasted. Retries back off, so reconnecting may take as long.
     outage: Duration,
+    has_faults_ahead: bool,
+}
+
+/// The most basic ability that each node lacks.
+type Missing = BTreeMap<NodeId, Ability>;
+
+enum WaitEnd {
+    Recovered,
+    /// What was still wrong has been reported.
+    Stalled,
+    GivenUp,
 }
 
 impl Recovery {
-    pub(super) fn is_down(&self) -> bool {
-        self.state.locked().is_down
-    }
-
     pub(super) fn was_cut_short(&self) -> bool {
         self.state.locked().was_cut_short
     }
 
     pub(super) fn unchecked_nodes(&self) -> Vec<NodeId> {
         self.state.locked().unchecked_nodes.clone()
+    }
+
+    /// Takes the nodes that have never answered a client. One that keeps a copy of the data works nevertheless.
+    pub(super) fn note_idle(&self, mut nodes: Vec<NodeId>) {
+        let mut state = self.state.locked();
+        nodes.retain(|&node| {
+            !state.baseline.has(Ability::Applies, node) && !state.baseline.has(Ability::Reads, node)
+        });
+        state.idle_nodes = nodes;
+    }
+
+    pub(super) fn idle_nodes(&self) -> Vec<NodeId> {
+        self.state.locked().idle_nodes.clone()
     }
 
     /// Returns the progress line of a long wait, while one lasts.
@@ -117,16 +162,36 @@ impl<'a> Check<'a> {
         give_up: &'a dyn Fn() -> bool,
     ) -> Check<'a> {
         let state = run.recovery.state.locked();
-        if let Some(clients) = clients.filter(|_| state.baseline.count(Ability::Serves) > 0) {
-            clients.service.watch(&cluster.serving_nodes());
+        let mut check = Check {
+            run,
+            cluster,
+            clients,
+            give_up,
+            survey: state.probes.begin(clients),
+            state,
+            duties: Duties::default(),
+            flaws: Vec::new(),
+            last_excess: None,
+            polls_without_excess: 0,
+            since: Instant::now(),
+            outage: Duration::ZERO,
+            has_faults_ahead: false,
+        };
+        if let Some(clients) = clients {
+            check.duties = check.duties(&clients.progress.locked());
         }
-        let (survey, since) = (state.probes.begin(clients), Instant::now());
-        Check { run, cluster, clients, give_up, state, survey, since, outage: Duration::ZERO }
+        check
     }
 
     /// Allows for faults that lasted this long.
     pub(super) fn after(mut self, outage: Duration) -> Self {
         self.outage = outage;
+        self
+    }
+
+    /// Makes it the check after an episode, which takes time from the next.
+    pub(super) fn between_faults(mut self) -> Self {
+        self.has_faults_ahead = true;
         self
     }
 
@@ -137,62 +202,126 @@ impl<'a> Check<'a> {
 
     /// Returns whether a node works again within `limit`. Other faults may be active, so it need not.
     pub(super) fn has_recovered(mut self, node: NodeId, limit: Duration) -> bool {
+        let needs_clients = self.needs_clients();
+        self.duties.abilities.retain(|ability, _| needs_clients && ability == Ability::Serves);
+        self.recall_clients();
         let nodes = self.cluster.supervisor().expected_nodes();
         self.poll_until(&nodes, &self.nodes_to_read(&[node]), limit, |check| {
             check.survey.takes_writes && check.missing(&[node]).is_empty()
         })
     }
 
-    /// Waits until the cluster takes writes and, with `all_nodes`, until every node has recovered. A node that does not
-    /// is reported, and lost. Returns whether the cluster serves.
+    /// Waits until the cluster takes writes and, with `all_nodes`, until every node has recovered and no flaw is left. A
+    /// node that does not recover is reported, and lost. Returns whether the cluster serves.
     pub(super) fn require(&mut self, all_nodes: bool) -> bool {
         if self.state.is_down {
             return false;
         }
+        self.recall_clients();
+        match self.wait(|check| check.look(all_nodes)) {
+            WaitEnd::Recovered => {
+                if all_nodes {
+                    self.state.pids = self.survey.pids.clone();
+                    *self.run.recovery.recovered_ns.locked() = Some(self.run.session.ns_of(self.since));
+                }
+                let supervisor = self.cluster.supervisor();
+                !supervisor.expected_nodes().is_empty() || supervisor.has_quorum()
+            }
+            WaitEnd::Stalled => self.survey.takes_writes,
+            WaitEnd::GivenUp => false,
+        }
+    }
+
+    /// Polls the healed cluster. Returns the nodes that must work, and what they lack.
+    fn look(&mut self, all_nodes: bool) -> (Vec<NodeId>, Missing) {
+        supervise(&self.run.session, self.cluster, true);
+        let nodes = self.cluster.supervisor().expected_nodes();
+        self.poll(&nodes, &self.nodes_to_read(if all_nodes { &nodes } else { &[] }));
+        let mut missing = self.missing(&nodes);
+        if all_nodes {
+            self.flaws = self.find_flaws(&nodes, missing.is_empty());
+        } else {
+            missing.retain(|_, ability| *ability == Ability::Runs);
+        }
+        (nodes, missing)
+    }
+
+    /// Calls `look` until nothing is wrong, and reports what stays wrong for too long.
+    fn wait(&mut self, look: impl Fn(&mut Self) -> (Vec<NodeId>, Missing)) -> WaitEnd {
         let _calm = self.cluster.stalls().calm();
         self.survey.progress = Instant::now();
         let (began, mut clock) = (Instant::now(), StallClock::default());
         while !(self.give_up)() {
-            supervise(&self.run.session, self.cluster, true);
-            let nodes = self.cluster.supervisor().expected_nodes();
-            self.poll(&nodes, &self.nodes_to_read(if all_nodes { &nodes } else { &[] }));
-            let mut missing = self.missing(&nodes);
-            missing.retain(|_, ability| all_nodes || *ability == Ability::Runs);
-            if self.survey.takes_writes && missing.is_empty() {
-                if all_nodes {
-                    self.state.pids = self.survey.pids.clone();
+            let (nodes, missing) = look(self);
+            if self.survey.takes_writes && missing.is_empty() && self.flaws.is_empty() {
+                if self.awaits_leader_polls() {
+                    continue;
                 }
-                return !nodes.is_empty() || self.cluster.supervisor().has_quorum();
+                return WaitEnd::Recovered;
             }
             let limit = self.limit(&nodes, &missing);
             let stall = clock.read(self.survey.progress, Instant::now(), || self.usage(&missing));
             if stall >= limit {
                 let cores = std::thread::available_parallelism().map_or(1, usize::from);
-                return self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));
+                self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));
+                return WaitEnd::Stalled;
             }
             if self.abandon_if_known(&missing, stall, limit)
                 || self.abandon_after_violation(&missing, stall, began.elapsed())
             {
-                return self.survey.takes_writes;
+                return WaitEnd::Stalled;
             }
             if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
                 let description = "the cluster was still recovering when the wait for it ended";
                 self.run.session.report_missed(checks::Check::Recovery, description);
-                return self.survey.takes_writes;
+                return WaitEnd::Stalled;
             }
             self.set_timeout(began.elapsed() >= 2 * LONG_WAIT);
+            self.pace_clients(&missing);
             self.announce(&missing, stall, limit);
             self.pause();
         }
-        false
+        WaitEnd::GivenUp
+    }
+
+    /// Calls the roaming clients back to the nodes that have duties.
+    fn recall_clients(&self) {
+        if let Some(clients) = self.clients
+            && self.duties.abilities.count(Ability::Serves) > 0
+        {
+            clients.progress.locked().watch(&self.cluster.serving_nodes(), Instant::now());
+        }
+    }
+
+    /// Hastens the writes that are awaited at first, and slows the clients down during a long outage. A rare kind of
+    /// operation needs the full load to be tried at all.
+    fn pace_clients(&self, missing: &Missing) {
+        let Some(clients) = self.clients else { return };
+        if self.since.elapsed() >= LONG_WAIT {
+            let has_outage = missing.values().any(|ability| *ability != Ability::PerformsEachKind);
+            clients.trickle(!self.survey.takes_writes || has_outage);
+            return;
+        }
+        for (&node, &ability) in missing {
+            if (Ability::Serves..=Ability::PerformsEachKind).contains(&ability) {
+                clients.burst(node);
+            }
+        }
+    }
+
+    /// Returns when the run asked for its first fault.
+    fn first_fault(&self) -> Option<Instant> {
+        let session = &self.run.session;
+        let asked_ns = session.events.verified.locked().iter().map(|fault| fault.asked_ns).min()?;
+        Some(session.origin + Duration::from_nanos(asked_ns))
     }
 
     /// Samples the use of the processors. While the cluster takes writes, only the nodes that are `missing` can be starved.
-    fn usage(&self, missing: &BTreeMap<NodeId, Ability>) -> Usage {
+    fn usage(&self, missing: &Missing) -> Usage {
         let mut awaited = Vec::new();
         let mut working = Vec::new();
         for node in self.cluster.all_nodes() {
-            if self.survey.takes_writes && !missing.contains_key(&node) {
+            if self.survey.takes_writes && self.flaws.is_empty() && !missing.contains_key(&node) {
                 working.push(self.cluster.processes().cpu_times_of(node));
             } else {
                 awaited.push(self.cluster.processes().cpu_times_of(node));
@@ -224,11 +353,7 @@ impl<'a> Check<'a> {
         for view in self.state.probes.ask(self.cluster, &mut self.survey, nodes, reads) {
             self.run.monitor.observe(&self.run.session, &view);
         }
-        for &node in nodes.iter().filter(|_| self.state.baseline.count(Ability::Serves) > 0) {
-            if self.clients.is_none_or(|clients| clients.service.has_answered(node)) {
-                self.survey.show(Ability::Serves, node);
-            }
-        }
+        self.ask_clients(nodes);
         self.missing(nodes).into_keys().for_each(|node| self.cluster.supervisor().mark_recovering(node));
     }
 
@@ -248,7 +373,7 @@ impl<'a> Check<'a> {
         self.clients.is_some()
     }
 
-    fn missing(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, Ability> {
+    fn missing(&self, nodes: &[NodeId]) -> Missing {
         let mut shown = self.survey.shown.clone();
         // A probe that gives no answer says nothing against a node that shows new writes.
         for &node in nodes.iter().filter(|&&node| self.survey.shown.has(Ability::ShowsWrites, node)) {
@@ -269,6 +394,7 @@ impl<'a> Check<'a> {
         // A node can take over only from one of its own role.
         for role in self.cluster.roles() {
             let (mut baseline, mut own) = (self.state.baseline.clone(), nodes.to_vec());
+            baseline.extend(&self.duties.abilities);
             baseline.retain(|_, node| role.nodes.contains(&node));
             own.retain(|node| role.nodes.contains(node));
             missing.extend(baseline.missing(&shown, &own));
@@ -281,7 +407,7 @@ impl<'a> Check<'a> {
     }
 
     /// Returns how long the cluster may now go without progress.
-    fn limit(&self, nodes: &[NodeId], missing: &BTreeMap<NodeId, Ability>) -> Duration {
+    fn limit(&self, nodes: &[NodeId], missing: &Missing) -> Duration {
         let is_new = |node: &NodeId| self.survey.pids.get(node) != self.state.pids.get(node);
         let is_booting = |(node, ability): (&NodeId, &Ability)| is_new(node) && *ability <= Ability::Listens;
         if !self.survey.takes_writes && !must_serve(self.cluster) && !missing.iter().any(is_booting) {
@@ -292,92 +418,14 @@ impl<'a> Check<'a> {
             };
         }
         let stall = stall_limit(self.run, self.cluster).max(2 * self.outage);
-        // Nodes wait for each other, so one that starts may hold up the rest.
-        if nodes.iter().any(is_new) {
+        // Nodes wait for each other, so one that starts may hold up the rest. One that answers clients has started.
+        let have_started =
+            self.survey.takes_writes && missing.values().all(|ability| *ability > Ability::Serves);
+        if nodes.iter().any(is_new) && !have_started {
             stall.max(self.cluster.system().capabilities().start_timeout)
         } else {
             stall
         }
-    }
-
-    /// Reports what is stuck, and returns whether the cluster serves nevertheless. A node that other programs have
-    /// crowded out may merely be unable to keep up.
-    fn report(
-        &mut self,
-        missing: &BTreeMap<NodeId, Ability>,
-        limit: Duration,
-        was_crowded_out: bool,
-    ) -> bool {
-        let session = &self.run.session;
-        let since_ns = nanos(self.since.duration_since(session.origin));
-        let report = |node: Option<NodeId>, reason: String| {
-            if was_crowded_out {
-                let text = format!("the machine was too busy to tell why {reason}");
-                session.report_missed(checks::Check::Recovery, text);
-                return;
-            }
-            session.report_stuck(node, &reason);
-            let event = Event::NotRecovered { at_ns: session.now_ns(), since_ns, reason };
-            session.report_error(session.events.write(&event).map_err(Into::into));
-        };
-        if !self.survey.takes_writes {
-            self.state.is_down = true;
-            if must_serve(self.cluster) {
-                report(None, describe_outage(missing, limit));
-            }
-            return false;
-        }
-        for (&node, &ability) in missing {
-            report(Some(node), self.describe_stuck_node(node, ability, limit));
-            self.cluster.supervisor().mark_lost(node);
-        }
-        if !self.cluster.supervisor().has_quorum() {
-            session.stop.set();
-        }
-        true
-    }
-
-    fn describe_stuck_node(&self, node: NodeId, ability: Ability, limit: Duration) -> String {
-        let mut reason = format!(
-            "{node} did not recover within {} s without faults: it {}",
-            limit.as_secs(),
-            ability.lack()
-        );
-        if ability == Ability::Applies
-            && let Some((group, index, target)) = self.survey.lag(node)
-        {
-            reason += &format!(" (g{group}: index {index} of {target})");
-        }
-        reason
-    }
-
-    fn announce(&self, missing: &BTreeMap<NodeId, Ability>, stall: Duration, limit: Duration) {
-        if self.since.elapsed() < LONG_WAIT {
-            return;
-        }
-        self.clients.iter().for_each(|clients| clients.trickle(true));
-        let line = match self.obstacle(missing) {
-            Some((node, ability)) => {
-                format!("waiting for {}, which {}", self.run.session.names.label(node), ability.lack())
-            }
-            None => "waiting for the cluster to take writes".to_owned(),
-        };
-        let limit = self.wait_after_violation(missing).map_or(limit, |wait| wait.min(limit));
-        let (stall, limit) = (stall.as_secs(), limit.as_secs());
-        let is_starved = self.survey.progress.elapsed().as_secs() > stall + LONG_WAIT.as_secs();
-        let starved = if is_starved { ", not counting waits for a processor" } else { "" };
-        let line = format!("{line} ({stall} of at most {limit} s without progress{starved})");
-        // Until then, another thread shows the progress.
-        if self.run.session.stop.is_set() {
-            self.run.session.screen.progress(|| self.run.monitor.noting_violation(line.clone()));
-        }
-        *self.run.recovery.waiting_for.locked() = Some(line);
-    }
-
-    /// Returns the first node for which the check waits, or `None` if it waits only for the cluster to take writes.
-    fn obstacle(&self, missing: &BTreeMap<NodeId, Ability>) -> Option<(NodeId, Ability)> {
-        let is_cause = |ability: Ability| self.survey.takes_writes || ability <= Ability::ReportsStatus;
-        missing.iter().map(|(&node, &ability)| (node, ability)).find(|(_, ability)| is_cause(*ability))
     }
 
     /// Short timeouts notice a recovery sooner, but a slow answer is an answer too.
@@ -415,13 +463,6 @@ pub(super) fn supervise(session: &Session<'_>, cluster: &Cluster, is_healed: boo
     {
         session.report(Problem::of(cause_of(&error), explain(&error)));
     }
-    // An exit that the system file allows is no crash, but a node that does nothing else has not recovered.
-    for node in cluster.supervisor().lost() {
-        let has_crashed = cluster.processes().crashes().iter().any(|crash| crash.node == node);
-        if cluster.supervisor().keeps_exiting(node) && !has_crashed && !session.has_problem(Cause::SetUp) {
-            session.report_stuck(Some(node), format!("{node} did not recover: it exits after each start"));
-        }
-    }
     cluster.supervisor().has_quorum()
 }
 
@@ -431,21 +472,11 @@ pub(super) fn must_serve(cluster: &Cluster) -> bool {
         || (cluster.supervisor().has_quorum() && cluster.system().capabilities().fails_over)
 }
 
-fn describe_outage(missing: &BTreeMap<NodeId, Ability>, limit: Duration) -> String {
-    let mut reason = format!("the cluster did not serve again within {} s", limit.as_secs());
-    for (node, ability) in missing {
-        if *ability <= Ability::ReportsStatus {
-            reason += &format!("\n({node} {})", ability.lack());
-        }
-    }
-    reason
-}
-
 impl Drop for Check<'_> {
     fn drop(&mut self) {
         *self.run.recovery.waiting_for.locked() = None;
         if let Some(clients) = self.clients {
-            clients.service.watch(&[]);
+            clients.progress.locked().watch(&[], Instant::now());
             clients.trickle(false);
         }
     }

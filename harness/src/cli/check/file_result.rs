@@ -184,7 +184,7 @@ impl FileResult {
         let reason = &self.reason;
         let mut problems = Vec::new();
         match self.verdict {
-            RunVerdict::Valid => checks.hold(Check::History, reason),
+            RunVerdict::Valid => checks.hold(Check::History, self.counts.known(), reason),
             RunVerdict::Unknown | RunVerdict::NotJudged => checks.miss(Check::History, reason),
             RunVerdict::NotLinearizable => problems.push(Problem::new(ProblemKind::Anomaly, reason)),
             RunVerdict::Unsafe => problems.push(Problem::new(ProblemKind::Invariant, reason)),

@@ -4,6 +4,7 @@
 //! Each is a list of steps in the form of a probe. The named groups of a step's `expect` become variables of the
 //! steps after it. A change is retried until a probe shows it, because a request that timed out may have worked.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -129,6 +130,12 @@ impl Admin<'_> {
             .map_err(|error| format!("{error:#}"))
     }
 
+    pub(super) fn disputed_member(&self, nodes: &[NodeId]) -> Option<NodeId> {
+        let peers = self.layout.peers(NodeId(1), self.attachment.hosts.get()?);
+        let nodes = Vec::from_iter(nodes.iter().copied().filter(|node| peers.contains_key(node)));
+        nodes.iter().copied().find(|&target| self.opinions(target, &nodes).len() > 1)
+    }
+
     pub(super) fn leads(&self, node: NodeId) -> bool {
         self.status.role(node, PROBE_TIMEOUT).is_some_and(|view| view.groups[0].leads)
     }
@@ -152,15 +159,26 @@ impl Admin<'_> {
 
     /// Returns whether `target` is a member, if all other nodes that answer agree.
     fn is_member(&self, target: NodeId) -> Option<bool> {
-        let (probe, hosts) = (self.file.admin.member.as_ref()?, self.attachment.hosts.get()?);
-        let mut answers =
-            self.layout.peers(target, hosts).into_keys().filter(|&node| node != target).filter_map(|node| {
-                let scope = self.variables.scope_about(target, hosts, node);
-                let reply = self.prober.run_probe(probe, node, &scope, PROBE_TIMEOUT).ok()?;
-                reply.check_answered().ok().map(|()| reply.check().is_ok())
-            });
-        let first = answers.next()?;
-        answers.all(|answer| answer == first).then_some(first)
+        let peers = Vec::from_iter(self.layout.peers(target, self.attachment.hosts.get()?).into_keys());
+        let opinions = self.opinions(target, &peers);
+        if opinions.len() == 1 { opinions.first().copied() } else { None }
+    }
+
+    /// Returns the distinct answers of the other `nodes` to the question whether `target` is a member.
+    fn opinions(&self, target: NodeId, nodes: &[NodeId]) -> BTreeSet<bool> {
+        let mut opinions = BTreeSet::new();
+        let (Some(probe), Some(hosts)) = (&self.file.admin.member, self.attachment.hosts.get()) else {
+            return opinions;
+        };
+        for &node in nodes.iter().filter(|&&node| node != target) {
+            let scope = self.variables.scope_about(target, hosts, node);
+            if let Ok(reply) = self.prober.run_probe(probe, node, &scope, PROBE_TIMEOUT)
+                && reply.check_answered().is_ok()
+            {
+                opinions.insert(reply.check().is_ok());
+            }
+        }
+        opinions
     }
 }
 

@@ -161,6 +161,7 @@ impl Declarations<'_> {
                 Some(_) => roles.iter().any(|role| role.fails_over && role.nodes.len() >= 3),
                 None => file.fails_over.unwrap_or(true) && (file.leader.is_some() || !self.runs_commands),
             },
+            declares_failover: self.layout.tables.iter().any(|table| table.file.fails_over == Some(true)),
             admits_spares: false,
             creates_groups: false,
             runs_commands: self.runs_commands,

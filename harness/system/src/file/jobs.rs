@@ -85,7 +85,8 @@ pub(super) fn job_settings(definition: Definition<'_>) -> anyhow::Result<JobSett
     let render = |value: Option<Scalar>| value.map(|value| definition.scope().render(&value.0)).transpose();
     let promise = render(spec.promise)?.map(|text| parse_promise(&text)).transpose()?;
     let idle_timeout = parse_time(render(spec.idle_timeout)?).context("`idle_timeout`")?;
-    let idle_timeout = idle_timeout.unwrap_or(IDLE_TIMEOUT);
+    let recovery_timeout = definition.file.recovery_timeout.map(|timeout| timeout.0).unwrap_or_default();
+    let idle_timeout = idle_timeout.unwrap_or(IDLE_TIMEOUT.max(recovery_timeout));
     let wait_limit = parse_time(render(spec.wait_limit)?).context("`wait_limit`")?;
     let wait_limit = wait_limit.unwrap_or(WAIT_LIMIT.max(WAIT_LIMIT_IDLE_TIMEOUTS * idle_timeout));
     ensure!(

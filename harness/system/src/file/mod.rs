@@ -656,6 +656,10 @@ impl System for ExternalSystem {
         self.file.admin.faults().next().map(|_| self as _)
     }
 
+    fn disputed_member(&self, nodes: &[NodeId]) -> Option<NodeId> {
+        self.administration().disputed_member(nodes)
+    }
+
     fn action(&self, name: &str, node: NodeId) -> anyhow::Result<String> {
         self.administration().run_action(name, node)
     }

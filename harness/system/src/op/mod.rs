@@ -127,8 +127,16 @@ impl Op {
 
     /// Whether it is a write that has succeeded. A node that refuses all writes may still find that a comparison fails.
     pub fn has_written(&self, completion: &Completion) -> bool {
-        let is_mismatch = matches!(completion, Completion::Answered(answer, _) if call::is_mismatch(answer));
-        self.is_write() && completion.is_ok() && !is_mismatch
+        self.is_write() && completion.is_ok() && !self.has_found_nothing(completion)
+    }
+
+    /// Whether it was answered, but had nothing to do: a comparison failed, a queue was empty or a lock was taken.
+    pub fn has_found_nothing(&self, completion: &Completion) -> bool {
+        match completion {
+            Completion::Answered(answer, _) => call::is_mismatch(answer),
+            Completion::Ok(Value::Null) => ["dequeue", "acquire"].contains(&self.f.as_str()),
+            Completion::Ok(_) | Completion::Failed(_) | Completion::Unknown(_) => false,
+        }
     }
 
     /// Whether it changes nothing.

@@ -25,6 +25,7 @@ use ordeal_system::{ExternalSystem, stack_trace};
 
 use super::DETAIL;
 use crate::journal::Sender;
+use crate::progress::Attempt;
 use crate::{Observers, Part};
 
 /// The bounds of the interval at which a command is polled, which grows with its age.
@@ -142,6 +143,7 @@ impl Runner {
             *next_id - 1
         };
         let label = format!("#{id} {}", command.name);
+        let sent = Instant::now();
         let ending = self.execute(command, &label, deadline);
         let is_harmless = matches!(ending, Ok(Ending::Harmless(_)));
         let sender = Sender { is_error_expected: is_harmless, ..sender };
@@ -156,6 +158,12 @@ impl Runner {
         self.part.journal.complete(None, sender, &op, &completion, None)?;
         self.observers.tally.note(&completion);
         self.was_killed.fetch_or(matches!(result, Ok(Completion::Unknown(_))), Ordering::Relaxed);
+        // Any other failure is a violation, and a command that was killed says nothing.
+        if command.kind.runs_under_faults() && (is_harmless || completion.is_ok()) {
+            let attempt =
+                Attempt { node: None, op: &op, completion: &completion, sent, ended: Instant::now() };
+            self.observers.progress.locked().note(attempt, false);
+        }
         if command.kind.is_driver() || (command.kind == Kind::Anytime && !self.has_driver) {
             self.observers.note_completed(lane.number, &op, &completion, None);
         }

@@ -161,7 +161,6 @@ fn a_node_stays_given_up_until_it_is_replaced() {
         assert_eq!(policy.repair(&node, START_TIME, true).is_some(), liveness == Hung, "{event:?}");
         assert_eq!(policy.is_expected(&node), liveness == Hung, "{event:?}");
         assert_eq!(policy.is_to_blame(&node, now), liveness == Lost, "{event:?}");
-        assert_eq!(policy.is_lost_at_start(&node, START_TIME), liveness == Lost, "{event:?}");
     }
 }
 

@@ -154,7 +154,7 @@ impl<'a> Explainer<'a> {
         let which = if finding.kind == STUCK { "The last" } else { "In all," };
         let idle_s = self.record.wait.map_or(0, |wait| wait.idle_timeout_ms / 1_000);
         let extent = format!(
-            ". {which} {} of {accepted} never ran, and none finished for {idle_s} s",
+            ". {which} {} of {accepted} never ran, and none finished for {idle_s} s (`idle_timeout` in [jobs], or else `recovery_timeout`)",
             finding.jobs.len()
         );
         Account { text, period, extent, from_ns: job.submit.invoked_ns, until_ns, neighbours }

@@ -19,6 +19,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::{Context, FaultId, HOP, Step};
 use crate::nemesis::make_tolerated;
+use crate::recovery::Failovers;
 
 /// A client's request crosses up to four links, and must not time out because they are slow.
 const HOPS_PER_TIMEOUT: u32 = 8;
@@ -84,6 +85,9 @@ impl Context<'_> {
     /// Undoes one fault, unless it is already over.
     pub fn undo(&mut self, fault: FaultId) -> Step {
         let (since, left) = (Instant::now(), self.time_left());
+        if self.is_active(fault) {
+            Failovers { run: self.run, cluster: self.cluster, clients: self.clients }.await_service();
+        }
         self.injector.undo(fault.0)?;
         if since.elapsed() >= SLOW_RESTART {
             self.allow(left);
@@ -212,7 +216,7 @@ impl Context<'_> {
         let start = Evidence { asked_ns: since_ns, applied_ns: since_ns, ..end.clone() };
         self.note_verified(kind, format!("{name}: {proof}"));
         log.began(FaultEntry { number: fault, kind, name }, BTreeSet::new(), vec![start], None)?;
-        log.hit(fault, vec![node], BTreeSet::new());
+        log.hit(fault, vec![node]);
         Ok(log.undone(fault, vec![end])?)
     }
 

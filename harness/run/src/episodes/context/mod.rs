@@ -388,8 +388,9 @@ impl<'a> Context<'a> {
         let target = before + self.writes_max().min(3);
         let _ = self.until(limit, || (self.clients.writes() >= target).then_some(()));
         let give_up = || run.session.stop.is_set() || !run.monitor.violations().is_empty();
-        let mut check =
-            Check::begin(run, self.cluster, Some(self.clients), &give_up).after(self.began.elapsed());
+        let mut check = Check::begin(run, self.cluster, Some(self.clients), &give_up)
+            .after(self.began.elapsed())
+            .between_faults();
         let jobs = JobWaits { run, cluster: self.cluster };
         if !check.require(true) || !jobs.await_next(self.began.elapsed(), &give_up) {
             run.session.stop.set();

@@ -1,0 +1,103 @@
+//! The first operations of a node, which show whether it is meant to perform their class.
+//!
+//! It is if it does so *reliably*. A standby never does, and a node with only some of the shards rarely. Either may rightly
+//! do nothing after a failover.
+
+use std::time::Instant;
+
+use ordeal_client::wire::NodeId;
+
+const ATTEMPTS_MAX: usize = 48;
+/// A node is reliable with so many successes and so many for each failure, or with so many successes in a row.
+const SUCCESSES_MIN: usize = 3;
+const SUCCESSES_PER_FAILURE_MIN: usize = 3;
+const SUCCESSES_IN_A_ROW: usize = 8;
+/// Where the run waits for a sample, it takes at least so many operations.
+const SETTLED_ATTEMPTS_MIN: usize = 5;
+/// The smallest sample for a node that has both successes and failures.
+const MIXED_ATTEMPTS_MIN: usize = 12;
+
+/// The classification of a node by its operations so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sample {
+    Reliable,
+    Unreliable,
+    /// It has failed some operations, and the sample is not complete yet.
+    Doubtful,
+    TooSmall,
+    /// No client begins with the node.
+    NoClient,
+}
+
+/// The first operations of one class, in the order of their ends.
+#[derive(Default)]
+pub(super) struct Attempts(Vec<Outcome>);
+
+#[derive(Clone, Copy)]
+struct Outcome {
+    ended: Instant,
+    is_ok: bool,
+}
+
+impl Sample {
+    pub(super) fn of<'a>(classes: impl Iterator<Item = &'a Attempts>) -> Sample {
+        let mut count = 0;
+        let mut has_success = false;
+        for Attempts(outcomes) in classes {
+            if outcomes.len() >= SETTLED_ATTEMPTS_MIN && is_reliable(outcomes) {
+                return Sample::Reliable;
+            }
+            count += outcomes.len();
+            has_success |= outcomes.iter().any(|outcome| outcome.is_ok);
+        }
+        if count >= if has_success { ATTEMPTS_MAX } else { SETTLED_ATTEMPTS_MIN } {
+            Sample::Unreliable
+        } else if count >= MIXED_ATTEMPTS_MIN {
+            Sample::Doubtful
+        } else {
+            Sample::TooSmall
+        }
+    }
+}
+
+impl Attempts {
+    pub(super) fn add(&mut self, ended: Instant, is_ok: bool) {
+        if self.0.len() < ATTEMPTS_MAX {
+            self.0.push(Outcome { ended, is_ok });
+        }
+    }
+
+    /// Returns the first and the last success before a fault, if the node was reliable until then.
+    fn reliable_span(&self, first_fault: Option<Instant>) -> Option<(Instant, Instant)> {
+        let count = self.0.partition_point(|outcome| first_fault.is_none_or(|fault| outcome.ended < fault));
+        let outcomes = &self.0[..count];
+        if !is_reliable(outcomes) {
+            return None;
+        }
+        let first = outcomes.iter().find(|outcome| outcome.is_ok)?;
+        let last = outcomes.iter().rfind(|outcome| outcome.is_ok)?;
+        Some((first.ended, last.ended))
+    }
+}
+
+/// Returns the most nodes that were reliable at one time. If the leader has changed, two nodes have taken writes, but one
+/// after the other.
+pub(super) fn simultaneous(samples: &[(NodeId, &Attempts)], first_fault: Option<Instant>) -> Vec<NodeId> {
+    let mut spans = Vec::new();
+    for (node, attempts) in samples {
+        if let Some((first, last)) = attempts.reliable_span(first_fault) {
+            spans.push((*node, first..=last));
+        }
+    }
+    let reliable_at = |moment: &Instant| {
+        Vec::from_iter(spans.iter().filter(|(_, span)| span.contains(moment)).map(|(node, _)| *node))
+    };
+    spans.iter().map(|(_, span)| reliable_at(span.start())).max_by_key(Vec::len).unwrap_or_default()
+}
+
+fn is_reliable(outcomes: &[Outcome]) -> bool {
+    let successes = outcomes.iter().filter(|outcome| outcome.is_ok).count();
+    let failures = outcomes.len() - successes;
+    successes >= SUCCESSES_MIN.max(SUCCESSES_PER_FAILURE_MIN * failures)
+        || outcomes.split(|outcome| !outcome.is_ok).any(|row| row.len() >= SUCCESSES_IN_A_ROW)
+}
