@@ -43,8 +43,6 @@ pub struct PowerLosses {
     pub count: usize,
     /// Whether one has taken all unsynced data from all disks at once.
     pub has_hit_all_nodes: bool,
-    /// Whether one has found anything unsynced.
-    pub has_met_changes: bool,
 }
 
 impl NodeDisks {
@@ -128,6 +126,9 @@ impl NodeDisks {
     pub(crate) fn mount(&self, process: &Process) -> anyhow::Result<()> {
         let node = process.node();
         let disk = Disk::with_model(&self.env.data_dir(node), self.env.capabilities.disk_model)?;
+        if self.env.system.provisioning().is_some() {
+            disk.note_files_outside(&self.env.dir)?;
+        }
         let hub = Arc::clone(&self.env.hub);
         disk.watch(Box::new(move |side, call: &FileCall, caller| {
             // The harness's own files.
@@ -153,7 +154,6 @@ impl NodeDisks {
         let mut losses = self.power_losses.locked();
         losses.count += 1;
         losses.has_hit_all_nodes |= lost.len() >= self.all().count() && !has_kept_any;
-        losses.has_met_changes |= lost.iter().any(|lost| *lost != Lost::default());
     }
 
     /// Takes over a disk that is mounted already.

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use ordeal_base::threads::Lock;
 use ordeal_client::wire::NodeId;
+use ordeal_lab::disk::Reported;
 use ordeal_lab::machine::Root;
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_lab::stalls::GO_VARIABLES;
@@ -166,10 +167,17 @@ impl Launcher {
         let disk = own_disk.as_ref().map(|disk| disk.socket()).or(outer_disk);
         let namespace = self.env.lab.namespace(node);
         // The paths on a machine with mounts of its own are not those that the harness sees.
-        let has_own_paths =
-            process.machine.as_ref().is_some_and(|it| it.container.is_some() || !it.mounts.is_empty());
-        let reports_writes = outer_disk.is_some() && !has_own_paths;
-        let launch = Launch { namespace: namespace.as_deref(), disk, reports_writes, ..process.launch() };
+        let machine = process.machine.as_ref();
+        let has_own_root = machine.is_some_and(|machine| machine.container.is_some());
+        let has_own_mounts = machine.is_some_and(|machine| !machine.mounts.is_empty());
+        let reported = match &own_disk {
+            _ if has_own_root => None,
+            _ if outer_disk.is_some() && !has_own_mounts => Some(Reported::Changes),
+            // A path below one of its mounts names a file that nothing changes, and so does no harm.
+            Some(disk) if disk.notes_files_outside() => Some(Reported::Files),
+            _ => None,
+        };
+        let launch = Launch { namespace: namespace.as_deref(), disk, reported, ..process.launch() };
         self.spawner.start(&process.command, Stdio::null(), &launch, self.clocks.find(node))
     }
 

@@ -76,6 +76,22 @@ impl Processes {
         self.all().values().flat_map(|process| process.crashes()).collect()
     }
 
+    /// Watches the files that any node has written outside its disk, before copies of the disks are restarted.
+    pub fn watch_strays(&self) {
+        for process in self.all().values() {
+            self.watch_strays_of(process);
+        }
+    }
+
+    fn watch_strays_of(&self, process: &Process) {
+        let node = process.node();
+        let Some(listening) = process.serving_since() else { return };
+        // A server may open its port before it writes its pid file or its lock file.
+        let since = self.env.hub.warm_since(node).map_or(listening, |warm| warm.max(listening));
+        let written = self.disks.find(node).map(|disk| disk.files_outside()).unwrap_or_default();
+        self.strays().watch(&*self.env.system, &self.env.dir, node, written, since);
+    }
+
     /// Describes each exit that a fault has excused, or that the user has accepted.
     pub fn excused_exits(&self) -> Vec<String> {
         self.all().values().flat_map(|process| process.excused_exits()).collect()
@@ -263,12 +279,7 @@ impl Processes {
         })?;
         self.disks.note_power_loss(&Vec::from_iter(reports.iter().map(|report| report.amount)));
         for process in &processes {
-            if let Some(listening) = process.serving_since() {
-                // A server may open its port before it writes its pid file or its lock file.
-                let since =
-                    self.env.hub.warm_since(process.node()).map_or(listening, |warm| warm.max(listening));
-                self.strays().watch(&*self.env.system, &self.env.dir, process.node(), since);
-            }
+            self.watch_strays_of(process);
         }
         let mut proofs = Vec::new();
         let mut unsynced = Vec::new();

@@ -1,15 +1,16 @@
 //! Finds the data that a node keeps beyond the reach of a power loss.
 //!
 //! A *stray* is a file outside the simulated disk that a node has changed while it served. It holds data if the next
-//! start reads it before writing it. A log is only written, and a pid file or a generated configuration changes only
+//! start reads or maps it before writing it. A log is only written, and a pid file or a generated configuration changes only
 //! during a start, so none of those counts.
 //!
-//! Strays are looked for in the node's own directory, in the root of its image, and among files that it was seen to hold open.
+//! The node's disk learns which files it opens for writing. The node's own directory and the root of its image are listed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -28,7 +29,8 @@ const WATCHES_MAX: usize = 256;
 /// The strays of a cluster.
 #[derive(Debug, Default)]
 pub struct Strays {
-    held_open: BTreeMap<NodeId, BTreeSet<PathBuf>>,
+    /// A file that was last changed before this holds none of the workload's data.
+    workload_began: Option<SystemTime>,
     /// Created for the first stray.
     events: Option<OwnedFd>,
     /// By their watch.
@@ -42,28 +44,36 @@ struct Stray {
     path: PathBuf,
     /// The path at which the node does.
     name: PathBuf,
-    modified: SystemTime,
+    inode: u64,
 }
 
 impl Strays {
-    /// Adds a file that may become a stray, wherever it lies.
-    pub fn note_open(&mut self, node: NodeId, path: PathBuf) {
-        self.held_open.entry(node).or_default().insert(path);
+    pub fn begin_workload(&mut self) {
+        self.workload_began = Some(SystemTime::now());
     }
 
-    /// Watches the strays of a node that is down. `dir` holds the directory of each node.
-    pub fn watch(&mut self, system: &dyn System, dir: &Path, node: NodeId, serving_since: SystemTime) {
+    /// Watches the strays of a node that is down, or about to stop. `dir` holds the directory of each node, and the node has
+    /// opened the files `written` elsewhere.
+    pub fn watch(
+        &mut self,
+        system: &dyn System,
+        dir: &Path,
+        node: NodeId,
+        written: Vec<PathBuf>,
+        serving_since: SystemTime,
+    ) {
         self.poll();
         let logs = log_patterns(system, node);
-        for (path, name) in self.candidates(&dir.join(node.to_string()), node) {
-            let Ok(modified) = path.metadata().and_then(|file| file.modified()) else { continue };
+        let since = self.workload_began.map_or(serving_since, |began| began.max(serving_since));
+        for (path, name) in candidates(&dir.join(node.to_string()), written) {
+            let Some(file) = path.metadata().ok().filter(fs::Metadata::is_file) else { continue };
             let is_log = logs.iter().any(|pattern| pattern.matches(&path.to_string_lossy()));
-            if modified > serving_since
+            if file.modified().is_ok_and(|modified| modified > since)
                 && !is_log
                 && !is_runtime_cache(&name)
                 && self.watched.len() < WATCHES_MAX
             {
-                self.add(Stray { path, name, modified });
+                self.add(Stray { path, name, inode: file.ino() });
             }
         }
     }
@@ -72,30 +82,21 @@ impl Strays {
         !self.watched.is_empty()
     }
 
-    /// Returns a stray that was changed after `since`, and that a later start has read.
-    pub fn data_file(&mut self, since: SystemTime) -> Option<PathBuf> {
+    /// Counts as read the strays that a process has mapped, of which the kernel sends no event.
+    pub fn note_mappings(&mut self, pid: i32) {
         self.poll();
-        self.read.iter().find(|stray| stray.modified > since).map(|stray| stray.name.clone())
+        let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
+        let is_mapped = |stray: &Stray| {
+            let (inode, name) = (format!(" {} ", stray.inode), stray.name.to_string_lossy());
+            maps.lines().any(|line| line.contains(&inode) && line.ends_with(&*name))
+        };
+        self.read.extend(self.watched.extract_if(.., |_, stray| is_mapped(stray)).map(|(_, stray)| stray));
     }
 
-    /// Returns the path and the name of each file that could be a stray.
-    fn candidates(&self, node_dir: &Path, node: NodeId) -> Vec<(PathBuf, PathBuf)> {
-        let mut files = Vec::from_iter(self.held_open.get(&node).into_iter().flatten().cloned());
-        // The harness must not touch the mount of the disk, not even to ask for its type.
-        for entry in fs::read_dir(node_dir).into_iter().flatten().flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if !OWN_NAMES.contains(&name.split('.').next().unwrap_or_default()) {
-                list_files(&std::path::absolute(entry.path()).unwrap_or_default(), &mut files);
-            }
-        }
-        let mut candidates = Vec::from_iter(files.into_iter().map(|path| (path.clone(), path)));
-        let (changed_dir, seen_dir) = Root::changed_and_seen(&node_dir.join(ROOT));
-        let mut changed = Vec::new();
-        list_files(&changed_dir, &mut changed);
-        for within in changed.iter().filter_map(|path| path.strip_prefix(&changed_dir).ok()) {
-            candidates.push((seen_dir.join(within), Path::new("/").join(within)));
-        }
-        candidates
+    /// Returns a stray that a later start has read.
+    pub fn data_file(&mut self) -> Option<PathBuf> {
+        self.poll();
+        self.read.first().map(|stray| stray.name.clone())
     }
 
     /// Waits for the first use of a file. That fails only at the user's limits on inotify.
@@ -123,6 +124,25 @@ impl Strays {
             }
         }
     }
+}
+
+/// Returns the path and the name of each file that could be a stray.
+fn candidates(node_dir: &Path, mut files: Vec<PathBuf>) -> Vec<(PathBuf, PathBuf)> {
+    // The harness must not touch the mount of the disk, not even to ask for its type.
+    for entry in fs::read_dir(node_dir).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if !OWN_NAMES.contains(&name.split('.').next().unwrap_or_default()) {
+            list_files(&std::path::absolute(entry.path()).unwrap_or_default(), &mut files);
+        }
+    }
+    let mut candidates = Vec::from_iter(files.into_iter().map(|path| (path.clone(), path)));
+    let (changed_dir, seen_dir) = Root::changed_and_seen(&node_dir.join(ROOT));
+    let mut changed = Vec::new();
+    list_files(&changed_dir, &mut changed);
+    for within in changed.iter().filter_map(|path| path.strip_prefix(&changed_dir).ok()) {
+        candidates.push((seen_dir.join(within), Path::new("/").join(within)));
+    }
+    candidates
 }
 
 /// Returns the patterns of the logs that the harness itself reads, also after their rotation.

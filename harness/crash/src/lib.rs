@@ -401,11 +401,11 @@ fn stray_with_data(
 ) -> anyhow::Result<Option<PathBuf>> {
     let Runner::Server(node) = runner else { return Ok(None) };
     let mut strays = Strays::default();
-    strays.watch(node.system(), &node.driver.dir, NODE, serving_since);
+    strays.watch(node.system(), &node.driver.dir, NODE, Vec::new(), serving_since);
     if strays.is_watching() {
         restart_at_end(runner, recording, config)?;
     }
-    Ok(strays.data_file(serving_since))
+    Ok(strays.data_file())
 }
 
 /// Restarts the server on the disk that it has left.

@@ -14,6 +14,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ordeal_lab::disk::Disk;
+use ordeal_lab::disk::Reported;
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_output::secrets::{self, SECRET_BYTES_MAX};
 
@@ -110,7 +111,7 @@ impl Shell<'_> {
         UNSET_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
         let launch = Launch {
             disk: Some(disk.socket()),
-            reports_writes: true,
+            reported: Some(Reported::Changes),
             first_pid: Some(self.stage.first_pid()),
             ..Launch::default()
         };

@@ -29,7 +29,7 @@ use nix::sys::stat::Mode as Permissions;
 use nix::sys::{prctl, ptrace};
 use nix::unistd::{getegid, geteuid, getppid, setsid};
 
-use crate::disk::{intercept, self_test};
+use crate::disk::{Reported, intercept, self_test};
 use crate::machine::{Machine, container, host, user};
 use crate::procfs::status_field;
 use crate::python_path::Archive;
@@ -82,7 +82,7 @@ struct Options {
     /// The socket of the server that installs replacement clocks, and whether they are fast.
     clock_server: Option<(OsString, bool)>,
     disk: Option<OsString>,
-    reports_writes: bool,
+    reported: Option<Reported>,
     first_pid: Option<u32>,
     machine: Option<Machine>,
     session: Option<Session>,
@@ -146,7 +146,8 @@ impl Options {
                 Some("--supervised-clocks") => options.clock_server = Some((value()?, false)),
                 Some("--fast-clocks") => options.clock_server = Some((value()?, true)),
                 Some("--disk") => options.disk = Some(value()?),
-                Some("--report-writes") => options.reports_writes = true,
+                Some("--report-files") => options.reported = Some(Reported::Files),
+                Some("--report-changes") => options.reported = Some(Reported::Changes),
                 Some("--first-pid") => {
                     options.first_pid = Some(value()?.to_string_lossy().parse().context("--first-pid")?);
                 }
@@ -253,11 +254,11 @@ impl Options {
         // The sockets are in the harness's network namespace.
         match &self.clock_server {
             Some((socket, is_fast)) => {
-                let rules = self.disk.iter().flat_map(|_| intercept::rules()).collect();
+                let rules = self.disk.iter().flat_map(|_| intercept::rules(self.reported)).collect();
                 clocks::attach(socket, *is_fast, rules)?;
             }
             None => {
-                self.disk.as_deref().map_or(Ok(()), |name| intercept::attach(name, self.reports_writes))?;
+                self.disk.as_deref().map_or(Ok(()), |name| intercept::attach(name, self.reported))?;
             }
         }
         if let Some(path) = &self.netns {

@@ -103,7 +103,7 @@ impl Run<'_> {
         let nodes = spec.adapter.nodes(spec.settings())?;
         let is_audited = run.audit.as_ref().is_some_and(Audit::needs_disks);
         let disks = if is_audited { Disks::Forgetting } else { spec.disks() };
-        let confirmation = Confirmation { run };
+        let confirmation = Confirmation::of(run);
         let mut remains = None;
         let result = AssertionWatch::of(run).during(|hub| {
             session.with_cluster((nodes, disks, spec.options.speed()), lab, |cluster| {
@@ -220,7 +220,7 @@ impl Run<'_> {
                 Start { session, cluster, is_aimed, give_up: &is_over, restart_exited: &restart_exited };
             self.transport.start_clients(part, &start)
         };
-        let baseline = Baseline::take(cluster, &session.dir.nodes());
+        let baseline = Baseline::take(cluster);
         let load = Box::new(Load::start(parts, &start)?);
         drop(wait);
         let watched = Freezer { run, cluster }.during(checker, || self.under_load(cluster, &load));

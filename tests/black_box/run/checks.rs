@@ -95,7 +95,7 @@ fn a_pass_lists_the_evidence_of_each_check() {
 #[test]
 #[ignore = "long"]
 fn data_outside_the_simulated_disk_leaves_durability_not_evaluated() {
-    for (mode, proof) in [("syncs", "/journal"), ("buffers", "/journal"), ("reopens", "without any sync")] {
+    for (mode, proof) in [("syncs", "/journal"), ("buffers", "/journal"), ("reopens", "/journal")] {
         let Some(example) = system("", "power n1 for 0.1") else { return };
         let summary =
             example.json(&format!("{RUN} --set place={} --set mode={mode}", example.root().display()), 11);
@@ -107,6 +107,36 @@ fn data_outside_the_simulated_disk_leaves_durability_not_evaluated() {
     let summary = example.json(&format!("{RUN} --set mode=buffers"), 10);
     assert_eq!(checks_with(&summary, "failed"), ["history"], "{summary:#}");
     assert_eq!(checks_with(&summary, "not-evaluated"), ["durability"], "{summary:#}");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_audit_does_not_blame_a_server_whose_data_it_cannot_copy() {
+    let Some(example) = system("durable_copies = 1", "") else { return };
+    with_files_beside_the_disk(&example);
+    let place = example.root().display();
+    let run = "run --system system.toml --faults pause,power --nemesis pause-node --time 2s --audit-time 5s";
+    let summary = example.json(&format!("{run} --set place={place} --set mode=reopens"), 11);
+    assert_eq!(checks_with(&summary, "not-evaluated"), ["durability"], "{summary:#}");
+    assert!(summary["checks"].to_string().contains("/journal"), "{summary:#}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_file_outside_the_disk_that_is_only_mapped_holds_data_too() {
+    let Some(example) = system("", "power n1 for 0.1") else { return };
+    let code = format!(
+        "import mmap
+file = os.open('{}/pages', os.O_RDWR | os.O_CREAT)
+if not os.fstat(file).st_size: os.ftruncate(file, 1 << 22)
+pages, store = mmap.mmap(file, 0), write
+def write(key, value):
+    pages.write(b'x' * 4096)
+    store(key, value)",
+        example.root().display()
+    );
+    with_code(&example, &code);
+    assert!(example.json(RUN, 11)["outcome"]["headline"].as_str().unwrap().contains("/pages"));
 }
 
 /// Makes the server sync a second journal on its disk, and keep a log and a pid file beside that disk.

@@ -14,7 +14,7 @@ use ordeal_base::threads::Lock;
 use super::call::Change;
 use super::device::Device;
 use super::mount::SOURCE;
-use super::outside;
+use super::outside::{self, Reported};
 use crate::seccomp::{self, Answer, Condition, Handler, Listener, Notification, Rule};
 
 const FS_IOC_FIEMAP: u32 = 0xC020_660B;
@@ -22,24 +22,25 @@ const RANGE_MODES: u32 = (libc::FALLOC_FL_COLLAPSE_RANGE | libc::FALLOC_FL_INSER
 const RANGE_FLAGS: u32 =
     libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
 
-/// Returns the rules for the syncs, and for the calls that ext4 supports and FUSE refuses.
-pub(crate) fn rules() -> Vec<Rule> {
+/// Returns the rules for the syncs, for the calls that ext4 supports and FUSE refuses, and for the `reported` calls of
+/// [`outside`].
+pub(crate) fn rules(reported: Option<Reported>) -> Vec<Rule> {
     let is_fiemap = Condition::OneOf { argument: 1, mask: u32::MAX, values: &[FS_IOC_FIEMAP] };
-    vec![
+    let mut rules = vec![
         Rule { number: libc::SYS_sync, conditions: vec![] },
         Rule { number: libc::SYS_syncfs, conditions: vec![] },
         Rule { number: libc::SYS_sync_file_range, conditions: vec![Condition::AnyBit(3, RANGE_FLAGS)] },
         Rule { number: libc::SYS_fallocate, conditions: vec![Condition::AnyBit(1, RANGE_MODES)] },
         Rule { number: libc::SYS_ioctl, conditions: vec![is_fiemap] },
-    ]
+    ];
+    rules.extend(reported.into_iter().flat_map(outside::rules));
+    rules
 }
 
-/// Sends the calls of this process to the disk with this socket, if the kernel allows that. `reports_writes` adds
-/// the calls of [`outside`].
-pub(crate) fn attach(name: &OsStr, reports_writes: bool) -> anyhow::Result<()> {
+/// Sends the calls of this process to the disk with this socket, if the kernel allows that.
+pub(crate) fn attach(name: &OsStr, reported: Option<Reported>) -> anyhow::Result<()> {
     let socket = seccomp::connect(name).context("connect to the simulated disk")?;
-    let mut rules = rules();
-    rules.extend(outside::rules().filter(|_| reports_writes));
+    let rules = rules(reported);
     Listener::install(&rules).map_or(Ok(()), |listener| listener.send(&socket).context("pass on the filter"))
 }
 

@@ -51,6 +51,7 @@ pub use self::device::is_being_killed;
 pub use self::inode::Time;
 pub(crate) use self::mount::SOURCE;
 pub use self::mount::{Disk, refused};
+pub use self::outside::Reported;
 pub(crate) use self::outside::{Attempts, Intent};
 pub use self::state::Failure;
 pub use self::view::DiskView;

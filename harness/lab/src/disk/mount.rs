@@ -1,7 +1,7 @@
 //! Mounts a node's simulated disk, remounts it after a power loss, and finally saves it as plain files.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -226,9 +226,28 @@ impl Disk {
 
     /// Notes what the programs that are launched to report their writes try to change elsewhere.
     pub(crate) fn note_attempts_in(&self, attempts: Arc<Attempts>) -> io::Result<()> {
-        let notes = Notes::new(&self.device.dir, attempts)?;
+        let notes = Notes::new(&self.device.dir, None, attempts)?;
         self.device.outside.get_or_init(|| notes);
         Ok(())
+    }
+
+    /// Notes the files that such programs open for writing elsewhere, except below `spared`.
+    pub fn note_files_outside(&self, spared: &Path) -> io::Result<()> {
+        let notes = Notes::new(&self.device.dir, Some(spared), Arc::default())?;
+        self.device.outside.get_or_init(|| notes);
+        Ok(())
+    }
+
+    /// Returns the files that it has noted.
+    #[must_use]
+    pub fn files_outside(&self) -> Vec<PathBuf> {
+        self.device.outside.get().map(Notes::paths).unwrap_or_default()
+    }
+
+    /// Returns whether it notes any.
+    #[must_use]
+    pub fn notes_files_outside(&self) -> bool {
+        self.device.outside.get().is_some()
     }
 
     /// Fails the first call that `selects` accepts. It sees the changes of a disk that is being recorded.

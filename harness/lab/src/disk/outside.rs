@@ -1,5 +1,5 @@
 //! Notes what a program tries to change outside its disk, so that a [confinement](crate::machine::Confinement) can name
-//! the calls that it has refused.
+//! the calls that it has refused, and a run the files that its power losses do not reach.
 //!
 //! [Seccomp](crate::seccomp) reports each call that changes a path or connects to one. Those that would have no effect
 //! anywhere, such as the removal of a missing file, are left out.
@@ -30,6 +30,15 @@ const LINKS_MAX: usize = 40;
 /// Later paths are not noted.
 const PATHS_MAX: usize = 100_000;
 
+/// The calls that a program reports to its disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reported {
+    /// Those with which it can store data in a file.
+    Files,
+    /// All that change a path or connect to one.
+    Changes,
+}
+
 /// The paths outside a disk, each with what the first call meant to do.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts(Mutex<BTreeMap<PathBuf, Intent>>);
@@ -47,6 +56,8 @@ pub(crate) enum Intent {
 pub(super) struct Notes {
     /// The disk's mount point, without links.
     dir: PathBuf,
+    /// A directory in which nothing is noted or looked at, because the harness has other mounts there.
+    spared: Option<PathBuf>,
     attempts: Arc<Attempts>,
 }
 
@@ -121,8 +132,13 @@ const OLD_CALLS: &[(c_long, &[PathArgument])] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const OLD_CALLS: &[(c_long, &[PathArgument])] = &[];
 
-pub(super) fn rules() -> impl Iterator<Item = Rule> {
-    CALLS.iter().chain(OLD_CALLS).map(|&(number, arguments)| {
+pub(super) fn rules(reported: Reported) -> impl Iterator<Item = Rule> {
+    let stores_data = |argument: &PathArgument| matches!(argument.effect, Effect::Open | Effect::Replace);
+    let calls = CALLS
+        .iter()
+        .chain(OLD_CALLS)
+        .filter(move |(_, arguments)| reported == Reported::Changes || arguments.iter().any(stores_data));
+    calls.map(|&(number, arguments)| {
         let condition = match arguments[0] {
             PathArgument { effect: Effect::Open, position, .. } => {
                 Condition::AnyBit(position + 1, WRITE_MODES | CREATE)
@@ -140,11 +156,20 @@ impl Attempts {
 }
 
 impl Notes {
-    pub(super) fn new(dir: &Path, attempts: Arc<Attempts>) -> io::Result<Notes> {
+    pub(super) fn new(dir: &Path, spared: Option<&Path>, attempts: Arc<Attempts>) -> io::Result<Notes> {
         // The harness must not access the mount itself.
         let dir = std::path::absolute(dir)?;
         let parent = dir.parent().unwrap_or(&dir).canonicalize()?;
-        Ok(Notes { dir: parent.join(dir.file_name().unwrap_or_default()), attempts })
+        let spared = spared.map(Path::canonicalize).transpose()?;
+        Ok(Notes { dir: parent.join(dir.file_name().unwrap_or_default()), spared, attempts })
+    }
+
+    pub(super) fn paths(&self) -> Vec<PathBuf> {
+        self.attempts.0.locked().keys().cloned().collect()
+    }
+
+    fn spares(&self, path: &Path) -> bool {
+        self.spared.as_ref().is_some_and(|spared| path.starts_with(spared))
     }
 }
 
@@ -152,11 +177,15 @@ impl Device {
     /// Notes the paths of a call, and returns the answer if the call is one of this module's.
     pub(super) fn note_attempt(&self, call: &Notification) -> Option<Answer> {
         let (_, arguments) = CALLS.iter().chain(OLD_CALLS).find(|(number, _)| *number == call.number)?;
-        let Some(Notes { dir, attempts }) = self.outside.get() else { return Some(Answer::Continue) };
+        let Some(notes @ Notes { dir, attempts, .. }) = self.outside.get() else {
+            return Some(Answer::Continue);
+        };
         for argument in *arguments {
             let follows = matches!(argument.effect, Effect::Open | Effect::Change | Effect::Connect);
-            let path = argument.read(call).and_then(|path| self.resolve(dir, path, follows));
-            let Some(path) = path.filter(|path| !path.starts_with(dir)) else { continue };
+            let path = argument.read(call).and_then(|path| self.resolve(notes, path, follows));
+            let Some(path) = path.filter(|path| !path.starts_with(dir) && !notes.spares(path)) else {
+                continue;
+            };
             let kind = path.symlink_metadata().ok().map(|metadata| metadata.file_type());
             let Some(intent) = argument.intent(call, kind) else { continue };
             if intent == Intent::Create && !path.parent().is_some_and(Path::is_dir) {
@@ -177,9 +206,9 @@ impl Device {
         Some(Answer::Continue)
     }
 
-    /// Follows the links in an absolute path, the last one only if asked to. The harness must not access the mount at
-    /// `dir`, so it asks the tree there.
-    fn resolve(&self, dir: &Path, mut rest: PathBuf, follows_last: bool) -> Option<PathBuf> {
+    /// Follows the links in an absolute path, the last one only if asked to. The harness must not access the disk's
+    /// mount, so it asks the tree there.
+    fn resolve(&self, notes: &Notes, mut rest: PathBuf, follows_last: bool) -> Option<PathBuf> {
         let mut done = PathBuf::new();
         let mut links = 0;
         loop {
@@ -196,7 +225,7 @@ impl Device {
                 return None;
             }
             if (follows_last || parts.next().is_some())
-                && let Some(target) = self.link_target(dir, &done)
+                && let Some(target) = self.link_target(notes, &done)
             {
                 done.pop();
                 after = target.join(after);
@@ -206,8 +235,12 @@ impl Device {
         }
     }
 
-    fn link_target(&self, dir: &Path, path: &Path) -> Option<PathBuf> {
-        let Ok(within) = path.strip_prefix(dir) else { return fs::read_link(path).ok() };
+    fn link_target(&self, notes: &Notes, path: &Path) -> Option<PathBuf> {
+        let within = match path.strip_prefix(&notes.dir) {
+            Ok(within) => within,
+            Err(_) if notes.spares(path) => return None,
+            Err(_) => return fs::read_link(path).ok(),
+        };
         let tree = &self.state.locked().tree;
         let ino = within.iter().try_fold(ROOT, |dir, name| tree.lookup((dir, name))).ok()?;
         let link = tree.inode(ino).ok().filter(|inode| inode.kind() == libc::S_IFLNK)?;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::LabKind;
 use crate::clocks::Installation;
+use crate::disk::Reported;
 use crate::machine::Machine;
 
 /// The network namespace of the outermost harness. A process in any other is inside the sandbox.
@@ -108,8 +109,8 @@ pub struct Launch<'a> {
     pub outlives_thread: bool,
     /// The socket of the simulated disk that receives the program's calls of `sync` and `syncfs`.
     pub disk: Option<&'a str>,
-    /// Whether that disk also learns what the program tries to change elsewhere.
-    pub reports_writes: bool,
+    /// What that disk also learns of the program's changes elsewhere.
+    pub reported: Option<Reported>,
     /// The program's pid in a namespace that ends with it, if it gets one.
     pub first_pid: Option<u32>,
     /// The program's host name and files, if they are not the harness's.
@@ -149,7 +150,11 @@ impl Launch<'_> {
             }
         }
         outer.args(self.non_root.then_some("--non-root"));
-        outer.args(self.reports_writes.then_some("--report-writes"));
+        match self.reported {
+            Some(Reported::Files) => _ = outer.arg("--report-files"),
+            Some(Reported::Changes) => _ = outer.arg("--report-changes"),
+            None => {}
+        }
         outer.args(self.is_offline_trial.then_some("--offline"));
         if let Some(session) = self.session {
             outer.arg(if session == Session::Terminal { "--terminal" } else { "--session" });

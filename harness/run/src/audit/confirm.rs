@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_base::units::nanos;
 use ordeal_client::wire::NodeId;
-use ordeal_cluster::{Cluster, ClusterConfig};
+use ordeal_cluster::{Cluster, ClusterConfig, Strays};
 use ordeal_crash::restart::Recovered;
 use ordeal_crash::restart::site::{ClusterState, Original, Remains, Site};
 use ordeal_crash::restart::survivors::Survivors;
@@ -31,6 +31,7 @@ use ordeal_workload::recovery::Driver;
 use super::Moment;
 use super::states::{Point, describe, in_turns};
 use super::values::Suspicion;
+use crate::durability::report_stray;
 use crate::recovery::stall_limit;
 use crate::request::AfterFailure;
 use crate::state::RunState;
@@ -60,14 +61,22 @@ struct Failure {
 
 /// The part of the audit that follows the run.
 pub(crate) struct Confirmation<'a> {
-    pub run: &'a RunState<'a>,
+    run: &'a RunState<'a>,
+    /// The files that the nodes have written outside their disks. No copy has them as they were.
+    strays: Mutex<Strays>,
 }
 
-impl Confirmation<'_> {
+impl<'a> Confirmation<'a> {
+    pub(crate) fn of(run: &'a RunState<'a>) -> Self {
+        Confirmation { run, strays: Mutex::default() }
+    }
+
     /// Ends the audit of a cluster that is about to stop. `outside` is present if its programs are confined.
     pub(crate) fn prepare(&self, cluster: &Cluster, outside: Option<Outside>) -> Option<Remains> {
         let run = self.run;
         run.audit.as_ref()?.end();
+        cluster.processes().watch_strays();
+        *self.strays.locked() = std::mem::take(&mut cluster.processes().strays());
         let driver = Driver {
             entry: run.workloads[0].clone(),
             settings: run.spec.settings().clone(),
@@ -158,7 +167,8 @@ impl Confirmation<'_> {
             None => self.try_states(&original, &in_turns(points), (time, nodes.len() > 1), counts)?,
             failure => failure,
         };
-        let Some(failure) = failure else { return Ok(()) };
+        let is_void = report_stray(session, &mut self.strays.locked());
+        let (Some(failure), false) = (failure, is_void) else { return Ok(()) };
         // The run's own check reports that. A copy would show the same anomaly, if it takes final reads to see it.
         if original.is_invalid(&session.dir.history())? {
             return Ok(());
@@ -281,6 +291,9 @@ impl Confirmation<'_> {
                               keep all of a node's files in its data directory";
                 session.checks().miss(Check::Durability, reason);
                 return Ok(Err("so did an intact copy of the data"));
+            }
+            if report_stray(session, &mut self.strays.locked()) {
+                return Ok(Err("some of the data lies outside the copies"));
             }
             for _ in 0..REPETITIONS_MAX {
                 if let Recovered::Invalid(problem) = site.restart(state)? {
