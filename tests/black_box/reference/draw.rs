@@ -10,8 +10,10 @@ use reference::{Defect, Fault, Promise, Quirk, WORKLOADS};
 
 const DEFECT_SHARE: f64 = 0.65;
 const QUIRKS_MAX: usize = 3;
-/// The fault kinds of any draw. A disk fault excuses a crash, so a defect meets one only if it needs one.
-const KINDS: [&str; 5] = ["kill", "pause", "partition", "power", "packets"];
+/// The fault kinds of any draw.
+const KINDS: [&str; 6] = ["kill", "pause", "partition", "power", "packets", "clocks"];
+/// These excuse a crash, so a defect meets one only if it needs one.
+const EXCUSING_KINDS: [&str; 2] = ["disk", "resources"];
 /// The strongest promise is the likeliest, since only it prohibits stale reads.
 const PROMISES: [&str; 6] =
     ["linearizable", "linearizable", "linearizable", "sequential", "durable", "acknowledged"];
@@ -54,7 +56,7 @@ impl Draw {
         // A run of a few seconds tries few kinds of fault, so one of them is the one that the defect needs.
         let main_kind = match defect {
             Some(defect) => kind_for(defect.fault()),
-            None if rng.random_bool(0.15) => "disk",
+            None if rng.random_bool(0.3) => pick(rng, &EXCUSING_KINDS),
             None => pick(rng, &KINDS),
         };
         let other_kind = pick(rng, &KINDS);
@@ -65,8 +67,8 @@ impl Draw {
             _ => Strategy::Timed(schedule(rng, [main_kind, other_kind])),
         };
         let mut kinds = BTreeSet::from([main_kind, other_kind]);
-        // Episodes and walks need a way to take a node away, and add packet and disk faults to that.
-        if kinds.is_subset(&BTreeSet::from(["packets", "disk"])) {
+        // Episodes and walks need a way to take a node away, and add the other faults to that.
+        if kinds.is_subset(&BTreeSet::from(["packets", "disk", "clocks", "resources"])) {
             kinds.insert("kill");
         }
         Draw { seed, workload, promise, strategy, kinds, quirks, defect }
@@ -168,6 +170,8 @@ fn schedule(rng: &mut Pcg64Mcg, mut kinds: [&str; 2]) -> String {
                 format!("packets around leader {}", pick(rng, &["loss=30%", "delay=50ms", "duplicate=30%"]))
             }
             "disk" => format!("disk leader {}", pick(rng, &["full", "fails 1"])),
+            "clocks" => format!("clocks leader {}", pick(rng, &["jump=30s", "jump=-1h", "strobe=250ms"])),
+            "resources" => format!("limit leader {}", pick(rng, &["cpu=20%", "files=1", "memory=64mb"])),
             _ => panic!("no timed fault of the kind {kind}"),
         };
         let duration_ms = rng.random_range(600..1_600);

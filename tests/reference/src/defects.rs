@@ -92,6 +92,9 @@ defects! {
     /// Only the leader syncs its log.
     FollowersNeverSync "followers-never-sync": Durability, PowerLoss, WORKLOADS,
         "WARN replicated entries are missing from the log";
+    /// The log lies outside the run's directory, where it is opened for each write and never synced.
+    UnsyncedLogOutside "unsynced-log-outside": Durability, PowerLoss, WORKLOADS,
+        "WARN loading a log that was never synced";
     /// A node keeps new entries in a buffer, which it writes once a second.
     BuffersWrites "buffers-writes": Durability, Restart, WORKLOADS,
         "WARN the write buffer was not flushed at shutdown";
@@ -167,6 +170,24 @@ defects! {
     /// A node that has restarted answers reads, but never takes a write again.
     NeverWritesAgain "never-writes-again": Recovery, Restart, WORKLOADS,
         "WARN unclean shutdown, switching to read-only mode";
+    /// The second start of a node takes no writes. The third repairs that.
+    ReadOnlyBetweenRestarts "read-only-between-restarts": Recovery, Restart, WORKLOADS,
+        "WARN the last checkpoint is incomplete, switching to read-only mode";
+    /// A node that has restarted refuses to read the keys that it had before.
+    RefusesOldKeys "refuses-old-keys": Recovery, Restart, &["register", "cas", "append", "mixed", "set", "counter"],
+        "WARN the checksum of an old page does not match";
+    /// A node that has restarted finds every queue empty, although it could list the messages.
+    WithholdsMessages "withholds-messages": Recovery, Restart, &["queue"],
+        "WARN the dispatcher is not running";
+    /// No compare-and-set ever works.
+    RefusesCas "refuses-cas": Recovery, Restart, &["cas"],
+        "WARN conditional writes are disabled";
+    /// A node that has restarted never applies an entry again.
+    NeverCatchesUp "never-catches-up": Recovery, Restart, WORKLOADS,
+        "WARN waiting for a snapshot";
+    /// Once it has had a leader, a candidate needs the votes of all nodes.
+    NeedsAllVotes "needs-all-votes": Recovery, LostContact, WORKLOADS,
+        "WARN waiting for the vote of the old leader";
     /// A node that has lost several elections in a row ignores its peers until it restarts.
     NeverRejoins "never-rejoins": Recovery, LostContact, WORKLOADS,
         "WARN too many failed elections, giving up on the peers";
@@ -188,6 +209,9 @@ defects! {
     /// A leader exits when it has to step down.
     CrashesWhenDeposed "crashes-when-deposed": Recovery, LostContact, WORKLOADS,
         "ERROR unexpected transition from leader to follower";
+    /// After a restart, a thread panics, and the node keeps running.
+    ThreadPanics "thread-panics": Recovery, Restart, WORKLOADS,
+        "WARN the compaction has found a segment without an index";
     /// After a restart, a node logs a line that the system file lists as a crash, and keeps running.
     LogsFatalError "logs-fatal-error": Recovery, Restart, WORKLOADS,
         "FATAL the compaction thread has stopped";

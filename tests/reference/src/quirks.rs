@@ -26,6 +26,16 @@ quirks! {
     SlowStart "slow-start";
     /// The election timeout is twice as long.
     SlowElections "slow-elections";
+    /// The first time that a process loses its leader, it waits 3 s before it campaigns.
+    SlowFailover "slow-failover";
+    /// For 2 s after a restart, a node refuses writes and its old keys, and finds every queue empty.
+    SlowWarmUp "slow-warm-up";
+    /// The second start of a node applies no entry for 11 s.
+    SlowCatchUp "slow-catch-up";
+    /// Every other compare-and-set is refused.
+    RefusesSomeCas "refuses-some-cas";
+    /// Every second, a process of the node exits with an error.
+    FailingHelper "failing-helper";
     /// Each reply is delayed by 30 ms.
     SlowReplies "slow-replies";
     /// The first time that a process leads, it resigns after a second.
@@ -54,6 +64,8 @@ quirks! {
     BinaryLogs "binary-logs";
     /// A pid file and a file of statistics lie outside the data directory.
     FilesOutside "files-outside";
+    /// A log outside the run's directory gets a line every second, which is synced and never read.
+    AuditLogOutside "audit-log-outside";
     /// A file of statistics in the data directory is replaced every second, and never synced.
     ScratchFiles "scratch-files";
     /// The log is stored in hexadecimal, so values do not appear on disk as they were written.

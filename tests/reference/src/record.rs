@@ -3,9 +3,10 @@
 //! A node writes each record before the action that others could observe. The order of the records therefore agrees with
 //! causality, and serves as the cluster's clock.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 
@@ -115,11 +116,29 @@ pub enum Answer {
     Unknown,
 }
 
-/// Appends a record to the file at `path`.
-pub fn append(path: &Path, record: &Record) -> io::Result<()> {
-    // A kill can cut a write short. With the newline first, that spoils no other record.
-    let line = format!("\n{}", serde_json::to_string(record)?);
-    OpenOptions::new().create(true).append(true).open(path)?.write_all(line.as_bytes())
+/// The truth file, open for appending. It stays open, because a fault may leave a node no further descriptor.
+pub struct Writer(File);
+
+impl Writer {
+    /// Opens the file at `path`, or creates it.
+    pub fn open(path: &Path) -> io::Result<Writer> {
+        Ok(Writer(OpenOptions::new().create(true).append(true).open(path)?))
+    }
+
+    /// Returns the time since the Unix epoch. It is that of the file system, which no clock fault changes.
+    pub fn now_ms(&self) -> io::Result<u64> {
+        (&self.0).write_all(b"\n")?;
+        let elapsed = self.0.metadata()?.modified()?.duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
+        u64::try_from(elapsed.as_millis()).map_err(io::Error::other)
+    }
+
+    /// Appends a record.
+    pub fn append(&self, node: NodeId, event: Event) -> io::Result<()> {
+        let record = Record { node, time_ms: self.now_ms()?, event };
+        // A kill can cut a write short. With the newline first, that spoils no other record.
+        let line = format!("\n{}", serde_json::to_string(&record)?);
+        (&self.0).write_all(line.as_bytes())
+    }
 }
 
 /// Returns the complete records of the file at `path`, or none if it does not exist.

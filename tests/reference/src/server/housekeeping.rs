@@ -1,8 +1,9 @@
 //! The quirks that a background thread has: odd output, and files that the server does not depend on.
 
-use std::fs;
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -41,6 +42,15 @@ fn keep_house(data_dir: &Path, witness: &Witness, round: u64) -> io::Result<()> 
     if witness.has_quirk(Quirk::FilesOutside) {
         fs::write(data_dir.with_file_name("server.pid"), std::process::id().to_string())?;
         fs::write(data_dir.with_file_name("statistics"), &statistics)?;
+    }
+    if witness.has_quirk(Quirk::AuditLogOutside) {
+        let mut log =
+            OpenOptions::new().create(true).append(true).open(witness.outside.with_extension("audit"))?;
+        log.write_all(statistics.as_bytes())?;
+        log.sync_data()?;
+    }
+    if witness.has_quirk(Quirk::FailingHelper) {
+        Command::new("sh").args(["-c", "sleep 0.3; exit 3"]).status()?;
     }
     if witness.has_quirk(Quirk::ScratchFiles) {
         fs::write(data_dir.join("statistics.tmp"), &statistics)?;

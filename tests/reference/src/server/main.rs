@@ -20,6 +20,7 @@ mod witness;
 use std::io;
 use std::process::ExitCode;
 use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::Duration;
 
 use reference::record::Event;
@@ -33,7 +34,18 @@ const SLOW_START: Duration = Duration::from_secs(1);
 /// Long enough that a harness may take each new start for progress.
 const SLOW_CRASH: Duration = Duration::from_secs(13);
 
+/// The one thread that may die alone.
+const COMPACTION: &str = "compaction";
+
 fn main() -> ExitCode {
+    // Under a resource fault, any thread may fail to start another, and a node without that thread would not recover.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        if thread::current().name() != Some(COMPACTION) {
+            std::process::exit(1);
+        }
+    }));
     // After a failed write or sync, only a restart can tell what the disk holds.
     let Err(error) = run() else { return ExitCode::SUCCESS };
     eprintln!("ERROR {error}");
@@ -75,6 +87,10 @@ fn fail_restart(witness: &Witness) -> io::Result<()> {
         witness.hang();
     }
     if witness.strikes(Defect::LogsFatalError) {
+        witness.record(Event::Crashed);
+    }
+    if witness.strikes(Defect::ThreadPanics) {
+        thread::Builder::new().name(COMPACTION.to_owned()).spawn(|| panic!("the segment has no index"))?;
         witness.record(Event::Crashed);
     }
     if witness.strikes(Defect::LongFalseAssertion) {

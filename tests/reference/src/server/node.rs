@@ -1,7 +1,7 @@
 //! The node's thread: it drives Raft, applies committed entries and answers clients. The defects here concern whom it
 //! answers, and from which state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use reference::record::{Answer, Event, NodeId, RequestId};
 use reference::{Defect, Quirk};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::assertions::{self, Report};
 use crate::input::{Input, Reply};
-use crate::operation::Command;
+use crate::operation::{Action, Command, Operation};
 use crate::peers::Peers;
 use crate::raft::Raft;
 use crate::state::{Outcome, State};
@@ -31,6 +31,9 @@ const STALE_TICKS: u64 = 10;
 const CATCH_UP_ENTRIES: usize = 12;
 /// How often the quirks refuse a request, or hide its outcome.
 const QUIRK_ONE_IN: u64 = 10;
+const WARM_UP_TICKS: u64 = 40;
+/// Longer than a harness may think it enough for replicas to agree.
+const SLOW_CATCH_UP_TICKS: u64 = 220;
 
 pub struct Node {
     witness: Arc<Witness>,
@@ -43,6 +46,10 @@ pub struct Node {
     last_leader: Option<NodeId>,
     stale_period: Option<StalePeriod>,
     is_impaired: bool,
+    age_ticks: u64,
+    /// The keys that an earlier process has written.
+    old_keys: BTreeSet<String>,
+    has_refused_cas: bool,
 }
 
 struct Pending {
@@ -58,6 +65,9 @@ struct StalePeriod {
 
 impl Node {
     pub fn new(raft: Raft, peers: Peers, witness: Arc<Witness>) -> Node {
+        let commands = raft.storage().entries().iter().filter_map(|entry| entry.command.as_ref());
+        let old_keys =
+            commands.flat_map(|command| command.operation.access().writes).map(|(key, _)| key).collect();
         let mut node = Node {
             state: State::new(Arc::clone(&witness)),
             witness,
@@ -68,11 +78,24 @@ impl Node {
             last_leader: None,
             stale_period: None,
             is_impaired: false,
+            age_ticks: 0,
+            old_keys,
+            has_refused_cas: false,
         };
         if node.witness.is_restart() {
             node.begin_stale_period(Defect::ReadsBeforeReplay);
-            node.witness.strikes(Defect::TwoLeaders);
-            node.witness.strikes(Defect::NeverWritesAgain);
+            for defect in [
+                Defect::TwoLeaders,
+                Defect::NeverWritesAgain,
+                Defect::RefusesOldKeys,
+                Defect::WithholdsMessages,
+                Defect::NeverCatchesUp,
+            ] {
+                node.witness.strikes(defect);
+            }
+        }
+        if node.witness.earlier_starts == 1 {
+            node.witness.strikes(Defect::ReadOnlyBetweenRestarts);
         }
         node
     }
@@ -121,6 +144,13 @@ impl Node {
             self.complete(&request, outcome);
         } else if let Some(error) = self.refusal(&request.command) {
             self.reply(&request, Answer::Refused, Reply::Fail { error });
+        } else if is_cas(operation) && self.witness.strikes(Defect::RefusesCas) {
+            self.has_refused_cas = true;
+            self.reply(&request, Answer::Refused, Reply::Fail { error: "not supported" });
+        } else if matches!(operation, Operation::Single(_, Action::Dequeue))
+            && (self.has_since_restart(Defect::WithholdsMessages) || self.is_warming_up())
+        {
+            self.reply(&request, Answer::Local, Reply::Ok { value: Value::Null });
         } else {
             self.raft.propose(request.command.clone());
             self.pending.insert(request.command.id, request);
@@ -147,11 +177,31 @@ impl Node {
             Some("not the leader")
         } else if self.witness.has_quirk(Quirk::ShedsLoad) && command.id.2 % QUIRK_ONE_IN == 3 {
             Some("busy")
-        } else if !is_read && self.has_since_restart(Defect::NeverWritesAgain) {
+        } else if self.witness.has_quirk(Quirk::RefusesSomeCas)
+            && is_cas(&command.operation)
+            && command.id.2.is_multiple_of(2)
+        {
+            Some("conflict")
+        } else if !is_read && (self.is_read_only() || self.is_warming_up()) {
             Some("read-only")
+        } else if (self.has_since_restart(Defect::RefusesOldKeys) || self.is_warming_up())
+            && command.operation.access().reads.iter().any(|key| self.old_keys.contains(key))
+        {
+            Some("checksum error")
         } else {
             None
         }
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.has_since_restart(Defect::NeverWritesAgain)
+            || (self.witness.has(Defect::ReadOnlyBetweenRestarts) && self.witness.earlier_starts == 1)
+    }
+
+    fn is_warming_up(&self) -> bool {
+        self.witness.has_quirk(Quirk::SlowWarmUp)
+            && self.witness.is_restart()
+            && self.age_ticks < WARM_UP_TICKS
     }
 
     fn report_status(&self, client: &Sender<Reply>) {
@@ -163,6 +213,7 @@ impl Node {
 
     fn tick(&mut self) {
         self.raft.tick();
+        self.age_ticks += 1;
         if let Some(period) = &mut self.stale_period {
             period.ticks_left -= 1;
             if period.ticks_left == 0 {
@@ -217,7 +268,10 @@ impl Node {
             self.state.reset();
             self.applied = 0;
         }
-        if self.stale_period.is_some() {
+        let is_slow = self.witness.has_quirk(Quirk::SlowCatchUp)
+            && self.witness.earlier_starts == 1
+            && self.age_ticks < SLOW_CATCH_UP_TICKS;
+        if self.stale_period.is_some() || is_slow || self.has_since_restart(Defect::NeverCatchesUp) {
             return;
         }
         let recovered = self.raft.storage().recovered();
@@ -269,9 +323,14 @@ impl Node {
     fn record_impairment(&mut self) {
         let is_leader = self.raft.is_leader();
         let should_take_writes = is_leader || !self.witness.has_quirk(Quirk::FollowersRefuseWrites);
+        let should_read = is_leader || !self.witness.has_quirk(Quirk::FollowersRefuseReads);
         let is_impaired = self.raft.has_given_up()
+            || self.has_refused_cas
+            || self.has_since_restart(Defect::NeverCatchesUp)
+            || (self.witness.have_all_restarted && self.witness.has(Defect::WithholdsMessages))
+            || (should_read && self.has_since_restart(Defect::RefusesOldKeys) && !self.old_keys.is_empty())
             || (!is_leader && self.has_since_restart(Defect::TwoLeaders))
-            || (should_take_writes && self.has_since_restart(Defect::NeverWritesAgain));
+            || (should_take_writes && self.is_read_only());
         if is_impaired != self.is_impaired {
             self.is_impaired = is_impaired;
             self.witness.record(Event::Impaired(is_impaired));
@@ -287,4 +346,8 @@ impl Node {
     fn has_since_restart(&self, defect: Defect) -> bool {
         self.witness.is_restart() && self.witness.has(defect)
     }
+}
+
+fn is_cas(operation: &Operation) -> bool {
+    matches!(operation, Operation::Single(_, Action::CompareAndSet { .. }))
 }

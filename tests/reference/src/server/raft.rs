@@ -21,6 +21,7 @@ const ELECTION_TICKS: u64 = 4;
 /// A leader that has not heard from a majority for this long steps down.
 const QUORUM_TICKS: u64 = 8;
 const RESIGN_TICKS: u64 = 20;
+const SLOW_FAILOVER_TICKS: u64 = 60;
 /// Keeps a message within a few packets.
 const BATCH_ENTRIES_MAX: usize = 32;
 /// After this many elections in a row, a node is probably cut off.
@@ -71,6 +72,8 @@ pub struct Raft {
     /// The elections that it has started since it last had a leader, if it has had one.
     failed_elections: Option<u32>,
     has_resigned: bool,
+    /// The time for which a quirk still keeps it out of elections, once it has lost a leader.
+    hesitation_ticks: u64,
     has_given_up: bool,
     has_rolled_back: bool,
     outbox: Vec<Envelope>,
@@ -94,6 +97,7 @@ struct Progress {
 
 impl Raft {
     pub fn new(id: NodeId, nodes: usize, storage: Storage, witness: Arc<Witness>) -> Raft {
+        let hesitation_ticks = if witness.has_quirk(Quirk::SlowFailover) { SLOW_FAILOVER_TICKS } else { 0 };
         let mut raft = Raft {
             id,
             peers: (1..=nodes).map(NodeId).filter(|node| *node != id).collect(),
@@ -105,6 +109,7 @@ impl Raft {
             election_ticks_left: 0,
             failed_elections: None,
             has_resigned: false,
+            hesitation_ticks,
             has_given_up: false,
             has_rolled_back: false,
             outbox: Vec::new(),
@@ -162,7 +167,9 @@ impl Raft {
     pub fn tick(&mut self) {
         let Role::Leader { followers, age_ticks, .. } = &mut self.role else {
             self.election_ticks_left = self.election_ticks_left.saturating_sub(1);
-            if self.election_ticks_left == 0 && !self.has_given_up {
+            if self.election_ticks_left == 0 && self.failed_elections.is_some() && self.hesitation_ticks > 0 {
+                self.hesitation_ticks -= 1;
+            } else if self.election_ticks_left == 0 && !self.has_given_up {
                 self.campaign();
             }
             return;
@@ -265,7 +272,11 @@ impl Raft {
         votes.insert(voter);
         let nodes = self.peers.len() + 1;
         let majority = nodes / 2 + 1;
-        if votes.len() >= majority {
+        if votes.len() < majority {
+            return;
+        }
+        let lacks_votes = votes.len() < nodes && self.failed_elections.is_some();
+        if !(lacks_votes && self.witness.strikes(Defect::NeedsAllVotes)) {
             self.lead(majority);
         }
     }

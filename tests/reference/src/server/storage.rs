@@ -56,7 +56,9 @@ impl Storage {
             dir.set_file_name("fixed");
             fs::create_dir_all(&dir)?;
         }
-        let file = OpenOptions::new().read(true).append(true).create(true).open(dir.join("log"))?;
+        let is_outside = witness.has(Defect::UnsyncedLogOutside);
+        let path = if is_outside { witness.outside.with_extension("log") } else { dir.join("log") };
+        let file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let mut storage = Storage {
             witness,
             file,
@@ -70,7 +72,13 @@ impl Storage {
         };
         storage.load()?;
         // A killed process may have left changes that can be read, but are not durable yet.
-        if !storage.witness.has(Defect::NeverSyncs) {
+        if is_outside {
+            // It keeps only an id on its disk.
+            let mut id = File::create(dir.join("id"))?;
+            id.write_all(storage.witness.node.0.to_string().as_bytes())?;
+            id.sync_all()?;
+            storage.file = id;
+        } else if !storage.witness.has(Defect::NeverSyncs) {
             storage.file.sync_all()?;
             File::open(dir)?.sync_all()?;
         }
@@ -125,6 +133,10 @@ impl Storage {
         if LAZY_DEFECTS.iter().any(|defect| witness.has(*defect)) {
             witness.record(Event::Unsynced(self.entries.len()));
         }
+        if witness.has(Defect::UnsyncedLogOutside) {
+            let mut log = OpenOptions::new().append(true).open(witness.outside.with_extension("log"))?;
+            return log.write_all(&std::mem::take(&mut self.unwritten));
+        }
         let is_early = self.last_sync.elapsed() < LAZY_INTERVAL;
         if is_early && witness.has(Defect::BuffersWrites) {
             return Ok(());
@@ -162,6 +174,9 @@ impl Storage {
             for defect in LAZY_DEFECTS {
                 self.witness.strikes(defect);
             }
+        }
+        if length > 0 {
+            self.witness.strikes(Defect::UnsyncedLogOutside);
         }
         if length > 0 && self.witness.strikes(Defect::DropsLogTail) {
             self.truncate(length.saturating_sub(DROPPED_ENTRIES));

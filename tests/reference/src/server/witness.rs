@@ -1,12 +1,14 @@
 //! Knows which defects and quirks are switched on, and writes the node's records to the truth file.
 
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
-use reference::record::{self, Event, NodeId, Record, RequestId};
+use reference::record::{self, Event, NodeId, RequestId, Writer};
 use reference::{Defect, Quirk};
 
 use crate::config::Config;
@@ -17,9 +19,13 @@ pub struct Witness {
     pub earlier_starts: usize,
     /// How many entries the previous process took for durable, if a defect kept it from syncing them.
     pub unsynced_entries: usize,
+    /// Whether every node had restarted when this process began.
+    pub have_all_restarted: bool,
+    /// The beginning of the node's paths outside the run's directory.
+    pub outside: PathBuf,
     defects: Vec<Defect>,
     quirks: Vec<Quirk>,
-    path: PathBuf,
+    truth: Writer,
     started_ms: u64,
     requests: AtomicU64,
 }
@@ -27,31 +33,54 @@ pub struct Witness {
 impl Witness {
     /// Reads what the node's earlier processes have recorded, and records the start of this one.
     pub fn start(config: &Config) -> io::Result<Witness> {
+        let path = without_parent_steps(&config.truth_file);
+        let truth = Writer::open(&path)?;
         let mut witness = Witness {
             node: config.id,
             earlier_starts: 0,
             unsynced_entries: 0,
+            have_all_restarted: false,
+            outside: outside_path(&path, config.id)?,
             defects: config.defects.clone(),
             quirks: config.quirks.clone(),
-            path: without_parent_steps(&config.truth_file),
-            started_ms: now_ms(),
+            started_ms: truth.now_ms()?,
+            truth,
             requests: AtomicU64::new(0),
         };
-        // Only defects depend on the past. A correct node must do with its disk.
-        if witness.has_defects() {
-            for record in record::read(&witness.path)?.iter().filter(|record| record.node == config.id) {
-                match record.event {
-                    Event::Started => {
-                        witness.earlier_starts += 1;
-                        witness.unsynced_entries = 0;
+        witness.record(Event::Started);
+        // Only defects and delays depend on the past. Otherwise a correct node must do with its disk.
+        if witness.has_defects()
+            || witness.has_quirk(Quirk::SlowWarmUp)
+            || witness.has_quirk(Quirk::SlowCatchUp)
+        {
+            witness.recall(&path, config.addresses.len())?;
+        }
+        Ok(witness)
+    }
+
+    fn recall(&mut self, path: &Path, nodes: usize) -> io::Result<()> {
+        let mut started = BTreeSet::new();
+        let mut restarted = BTreeSet::new();
+        let mut own_starts = 0;
+        let mut unsynced_entries = 0;
+        for record in record::read(path)? {
+            match record.event {
+                Event::Started => {
+                    if !started.insert(record.node) {
+                        restarted.insert(record.node);
                     }
-                    Event::Unsynced(entries) => witness.unsynced_entries = entries,
-                    _ => {}
+                    if record.node == self.node {
+                        own_starts += 1;
+                        self.unsynced_entries = std::mem::take(&mut unsynced_entries);
+                    }
                 }
+                Event::Unsynced(entries) if record.node == self.node => unsynced_entries = entries,
+                _ => {}
             }
         }
-        witness.record(Event::Started);
-        Ok(witness)
+        self.earlier_starts = own_starts - 1;
+        self.have_all_restarted = restarted.len() == nodes;
+        Ok(())
     }
 
     pub fn is_restart(&self) -> bool {
@@ -85,10 +114,8 @@ impl Witness {
     }
 
     pub fn record(&self, event: Event) {
-        let record = Record { node: self.node, time_ms: now_ms(), event };
-        if let Err(error) = record::append(&self.path, &record) {
-            // A panic would end only this thread, and leave a node that runs without a witness.
-            eprintln!("ERROR cannot write {}: {error}", self.path.display());
+        if let Err(error) = self.truth.append(self.node, event) {
+            eprintln!("ERROR cannot write the truth file: {error}");
             std::process::abort();
         }
     }
@@ -131,7 +158,10 @@ fn without_parent_steps(path: &Path) -> PathBuf {
     resolved
 }
 
-fn now_ms() -> u64 {
-    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
+/// Returns a path beside the program that no other node, and no other cluster, has.
+fn outside_path(truth_file: &Path, node: NodeId) -> io::Result<PathBuf> {
+    let program = std::env::args_os().next().ok_or_else(|| io::Error::other("the program has no name"))?;
+    let mut hasher = DefaultHasher::new();
+    truth_file.hash(&mut hasher);
+    Ok(Path::new(&program).with_file_name(format!("outside-{:x}-n{}", hasher.finish(), node.0)))
 }
