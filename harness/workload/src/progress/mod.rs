@@ -61,8 +61,8 @@ pub struct Progress {
     nodes: BTreeMap<NodeId, Node>,
     /// The kinds at any node. An operation that finds nothing to do is a miss here.
     kinds: BTreeMap<String, Record>,
-    /// The keys whose last read, or last write, has failed.
-    failing_keys: HashMap<(Class, String), Record>,
+    /// The reads and the writes of each key that was used lately.
+    keys: HashMap<(Class, String), Record>,
     /// When the last acknowledged write was sent, and when it ended.
     last_write: Option<(Instant, Instant)>,
     /// The end of the last outage of the whole cluster.
@@ -102,7 +102,7 @@ impl Progress {
     /// Calls the clients that have left these nodes back, and has each node read its oldest key again.
     pub fn watch(&mut self, nodes: &[NodeId], now: Instant) {
         self.watched = nodes.iter().copied().collect();
-        self.failing_keys.retain(|_, record| record.is_recent(now));
+        self.keys.retain(|_, record| record.is_in_use(now));
         for (_, node) in self.nodes.iter_mut().filter(|(id, _)| nodes.contains(id)) {
             node.fresh_answers.clear();
             if let Some(op) = &node.oldest_read {
@@ -200,7 +200,7 @@ impl Progress {
     pub fn starved_keys(&self, present: &[NodeId], since: Instant, now: Instant) -> Vec<StarvedKey> {
         let since = self.resumed.map_or(since, |resumed| resumed.max(since));
         let mut starved = Vec::new();
-        for (id, record) in &self.failing_keys {
+        for (id, record) in &self.keys {
             if record.is_recent(now) && record.was_missed_by_all(present, since) {
                 starved.push(StarvedKey { id: id.clone(), found: now });
             }
@@ -210,7 +210,7 @@ impl Progress {
 
     /// Describes a starved key, unless it has got service or the clients no longer ask for it.
     pub fn starvation(&self, key: &StarvedKey, now: Instant) -> Option<Failing> {
-        let record = self.failing_keys.get(&key.id)?;
+        let record = self.keys.get(&key.id)?;
         if !record.is_recent(now) || !record.has_failed_since_before(key.found) {
             return None;
         }
@@ -245,11 +245,8 @@ impl Progress {
                 self.resumed = Some(ended);
             }
         }
-        let key = (class, op.key_str().to_owned());
-        if completion.is_ok() {
-            self.failing_keys.remove(&key);
-        } else if !key.1.is_empty() {
-            self.failing_keys.entry(key).or_default().note(attempt, false);
+        if !op.key_str().is_empty() {
+            self.keys.entry((class, op.key_str().to_owned())).or_default().note(attempt, completion.is_ok());
         }
         if let Some(node) = node {
             let node = self.nodes.entry(node).or_default();

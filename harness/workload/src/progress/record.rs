@@ -56,6 +56,10 @@ impl Record {
             self.misses = None;
             return;
         }
+        // It has hung since before a success, which is the later news.
+        if Some(sent) < self.last_success {
+            return;
+        }
         let misses = self.misses.get_or_insert_with(|| Misses {
             count: 0,
             first_ended: ended,
@@ -88,6 +92,10 @@ impl Record {
     /// Returns whether the last attempt was a miss, and not long ago.
     pub(super) fn is_recent(&self, now: Instant) -> bool {
         self.misses.as_ref().is_some_and(|misses| now < misses.recent_until)
+    }
+
+    pub(super) fn is_in_use(&self, now: Instant) -> bool {
+        self.is_recent(now) || self.last_success.is_some_and(|sent| now < sent + MISS_AGE_MAX)
     }
 
     pub(super) fn has_failed_since_before(&self, moment: Instant) -> bool {

@@ -186,3 +186,15 @@ fn a_key_starves_if_every_node_fails_it_while_others_are_written() {
         }
     }
 }
+
+#[test]
+fn a_request_that_has_hung_since_before_a_success_starves_no_key() {
+    let mut story = Story::of(&["WWXWWW"]);
+    let (op, completion) = operation('x').unwrap();
+    for _ in 0..2 {
+        let attempt =
+            Attempt { node: None, op: &op, completion: &completion, sent: story.step(1), ended: story.now };
+        story.progress.note(attempt, false);
+    }
+    assert!(story.progress.starved_keys(&NODES, story.start, story.now).is_empty());
+}
