@@ -17,7 +17,7 @@ use ordeal_plan::FaultKind;
 use ordeal_results::artifacts::{Event, Warning};
 use ordeal_results::verdict::RunStats;
 use ordeal_workload::progress::Failing;
-use ordeal_workload::{Observers, Stopped, Tally};
+use ordeal_workload::{Clients, Stopped, Tally};
 
 use crate::nemesis::FaultDriver;
 use crate::nemesis::admin::Pending;
@@ -60,17 +60,21 @@ impl Healing<'_> {
     /// Checks the recovery while the clients still work, because only their operations show some of it.
     pub(super) fn await_recovery_under_load(
         &self,
-        clients: &Observers,
+        load: &dyn Clients,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<()> {
         let Self { run, cluster } = *self;
         let session = &run.session;
+        let clients = load.observers();
         // A failure may have left a change of members half done, and a node that is no member need not work.
         let may_lack_member =
             run.spec.settings().faults.contains(&FaultKind::Members) && session.has_problems();
         let is_sound = run.monitor.violations().is_empty() && !may_lack_member;
         if session.system.capabilities().recovers && is_sound {
-            Check::begin(run, cluster, Some(clients), give_up).after(session.longest_fault()?).require(true);
+            Check::begin(run, cluster, Some(clients), give_up)
+                .with_companions(load.companions())
+                .after(session.longest_fault()?)
+                .require(true);
         }
         let progress = clients.progress.locked();
         let mut idle = cluster.supervisor().expected_nodes();

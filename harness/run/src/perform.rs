@@ -313,7 +313,7 @@ impl Run<'_> {
         }
         let pending = FaultDriver { run, cluster }.run_until_over(load)?;
         if pending.is_none() {
-            Healing { run, cluster }.await_recovery_under_load(clients, &give_up)?;
+            Healing { run, cluster }.await_recovery_under_load(load, &give_up)?;
         }
         let [reads, writes] = clients.outages.longest().map(|time| time.map(millis));
         let mut coverage = run.coverage.locked();

@@ -58,7 +58,9 @@ impl Watchdog<'_> {
             }
             if tick % TICKS_PER_VIEW == 0 {
                 // A long wait for recovery does not count the time in which load keeps the nodes from a processor.
-                clients.trickle_companions(run.recovery.waiting_for().is_some());
+                for companion in clients.companions() {
+                    companion.trickle(run.recovery.waiting_for().is_some());
+                }
                 run.monitor.poll(&run.session, cluster);
                 run.audit.iter().for_each(|audit| audit.calibrate(cluster));
             }

@@ -193,8 +193,10 @@ pub trait Witness: Send + Sync {
 pub trait Clients: Sync {
     fn observers(&self) -> &Observers;
 
-    /// Like [`Observers::trickle`], for the workloads that run beside the first.
-    fn trickle_companions(&self, _enabled: bool) {}
+    /// Returns those of the workloads that run beside the first.
+    fn companions(&self) -> Vec<&Observers> {
+        Vec::new()
+    }
 
     fn tally(&self) -> &Arc<Tally> {
         &self.observers().tally

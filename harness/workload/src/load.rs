@@ -45,10 +45,8 @@ impl Clients for Load {
         self.0.iter().for_each(|clients| clients.set_level(load));
     }
 
-    fn trickle_companions(&self, enabled: bool) {
-        for clients in &self.0[1..] {
-            clients.observers().trickle(enabled);
-        }
+    fn companions(&self) -> Vec<&Observers> {
+        self.0[1..].iter().map(|clients| clients.observers()).collect()
     }
 
     fn failed(&self) -> bool {

@@ -39,15 +39,17 @@ impl Situation<'_> {
         let mut cut = BTreeSet::new();
         let mut since_ns = None;
         for fault in self.faults.iter().filter(|fault| fault.undone_ns.is_none()) {
-            match fault.kind.category() {
-                FaultKind::Kill | FaultKind::Power | FaultKind::Pause => {
+            match fault.kind {
+                FaultKind::Kill | FaultKind::Stop | FaultKind::Power | FaultKind::Pause => {
                     for node in &fault.nodes {
                         // A spare may be a member, or may have a group of its own.
                         all.get(node)?;
                         present.remove(node);
                     }
                 }
-                FaultKind::Partition | FaultKind::Packets if fault.are_links_silent => {
+                FaultKind::Partition | FaultKind::Packets
+                    if fault.are_links_silent && !fault.links.is_empty() =>
+                {
                     cut.extend(&fault.links);
                 }
                 _ => return None,
@@ -151,9 +153,9 @@ mod tests {
 
     #[test]
     fn only_a_clean_absence_of_a_minority_counts() {
-        use FaultKind::{Clocks, Damage, Kill, Pause};
+        use FaultKind::{Clocks, Damage, Kill, KillProcess, Pause};
         let isolate = || cutting(|from, to| (from == 1) != (to == 1));
-        let cases: [(&str, Vec<VerifiedFault>, &[u32]); 13] = [
+        let cases: [(&str, Vec<VerifiedFault>, &[u32]); 14] = [
             ("no fault", vec![], &[]),
             ("a kill", vec![on_nodes(Kill, &[1])], &[1]),
             ("an isolation and a pause", vec![isolate(), on_nodes(Pause, &[4])], &[1, 4]),
@@ -163,6 +165,7 @@ mod tests {
             ("a bridge", vec![cutting(|from, to| from + to == 3)], &[]),
             ("slow links", vec![VerifiedFault { are_links_silent: false, ..isolate() }], &[]),
             ("a kill beside a skewed clock", vec![on_nodes(Kill, &[1]), on_nodes(Clocks, &[2])], &[]),
+            ("a part of a node", vec![on_nodes(KillProcess, &[1])], &[]),
             ("the spare", vec![on_nodes(Kill, &[1, 6])], &[]),
             ("after a node that works again", vec![ended(on_nodes(Kill, &[2])), on_nodes(Kill, &[1])], &[1]),
             ("after one that may still lag", vec![ended(on_nodes(Kill, &[3])), on_nodes(Kill, &[1])], &[]),

@@ -96,6 +96,7 @@ pub(super) struct Check<'a> {
     cluster: &'a Cluster,
     /// The workload's clients, while they run.
     clients: Option<&'a Observers>,
+    companions: Vec<&'a Observers>,
     give_up: &'a dyn Fn() -> bool,
     state: MutexGuard<'a, State>,
     survey: Survey,
@@ -166,6 +167,7 @@ impl<'a> Check<'a> {
             run,
             cluster,
             clients,
+            companions: Vec::new(),
             give_up,
             survey: state.probes.begin(clients),
             state,
@@ -186,6 +188,12 @@ impl<'a> Check<'a> {
     /// Allows for faults that lasted this long.
     pub(super) fn after(mut self, outage: Duration) -> Self {
         self.outage = outage;
+        self
+    }
+
+    /// Requires the kinds of the workloads that run beside the first too. They are too rare to wait for after each episode.
+    pub(super) fn with_companions(mut self, companions: Vec<&'a Observers>) -> Self {
+        self.companions = companions;
         self
     }
 
