@@ -2,7 +2,8 @@
 //!
 //! A signature names the symptom and leaves out what varies between runs: nodes, keys, numbers, paths, secrets,
 //! the workload and the faults. It also leaves out line numbers, so that it survives edits to the system under
-//! test, unless nothing else tells two causes apart. Configuration files refer to signatures, so one that changes keeps its old form as an alias.
+//! test, unless nothing else tells two causes apart. Configuration files refer to signatures, so one that changes keeps
+//! its old form as an alias.
 
 use ordeal_base::text::{head, one_line};
 use regex_lite::Regex;
@@ -107,8 +108,9 @@ pub fn distinguished(symptom: &str, line: &str) -> String {
         .expect("the pattern is valid");
     if STOCK_PANICS.iter().any(|message| line.starts_with(message))
         && let Some(found) = place.captures(line).and_then(|found| found.get(1).or(found.get(2)))
+        && !symptom.ends_with(found.as_str())
     {
-        return format!("{}: {symptom}", found.as_str());
+        return format!("{symptom} (at {})", found.as_str());
     }
     match code.captures(line) {
         // The words of the operating system's errors differ anyway.
@@ -151,10 +153,10 @@ mod tests {
     #[test]
     fn causes_with_the_same_words_are_told_apart() {
         for (line, expected) in [
-            ("called `Option::unwrap()` on a `None` value, at src/raft.rs:40:9", "raft.rs:40: s"),
+            ("called `Option::unwrap()` on a `None` value, at src/raft.rs:40:9", "s (at raft.rs:40)"),
             (
                 "panic: runtime error: index out of range [3], at a.io/db/wal.(*Log).Read (log.go:7)",
-                "wal.(*Log).Read: s",
+                "s (at wal.(*Log).Read)",
             ),
             ("entry 5 is torn, at src/raft.rs:40:9", "s"),
             ("FATAL sqlite error 11", "s (code 11)"),
