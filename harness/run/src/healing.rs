@@ -61,6 +61,7 @@ impl Healing<'_> {
     pub(super) fn await_recovery_under_load(
         &self,
         load: &dyn Clients,
+        stats: &mut RunStats,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<()> {
         let Self { run, cluster } = *self;
@@ -70,11 +71,15 @@ impl Healing<'_> {
         let may_lack_member =
             run.spec.settings().faults.contains(&FaultKind::Members) && session.has_problems();
         let is_sound = run.monitor.violations().is_empty() && !may_lack_member;
-        if session.system.capabilities().recovers && is_sound {
-            Check::begin(run, cluster, Some(clients), give_up)
+        let capabilities = session.system.capabilities();
+        if capabilities.recovers && is_sound {
+            let mut check = Check::begin(run, cluster, Some(clients), give_up)
                 .with_companions(load.companions())
-                .after(session.longest_fault()?)
-                .require(true);
+                .after(session.longest_fault()?);
+            check.require(true);
+            if capabilities.takes_probe_writes {
+                stats.recovery_ms = check.time_to_serve().map(millis);
+            }
         }
         let progress = clients.progress.locked();
         let mut idle = cluster.supervisor().expected_nodes();
@@ -112,7 +117,8 @@ impl Healing<'_> {
             return Ok(false);
         }
         if session.system.capabilities().takes_probe_writes {
-            let took_ms = millis(since.elapsed());
+            // The wait began under load.
+            let took_ms = stats.recovery_ms.unwrap_or(0) + millis(since.elapsed());
             stats.recovery_ms = Some(took_ms);
             session.events.write(&Event::Recovered { at_ns: session.now_ns(), took_ms })?;
         } else {

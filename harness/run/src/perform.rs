@@ -223,7 +223,7 @@ impl Run<'_> {
         let baseline = Baseline::take(cluster);
         let load = Box::new(Load::start(parts, &start)?);
         drop(wait);
-        let watched = Freezer { run, cluster }.during(checker, || self.under_load(cluster, &load));
+        let watched = Freezer { run, cluster }.during(checker, || self.under_load(cluster, &load, stats));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
         let acknowledged = load.observers().writes();
@@ -294,7 +294,12 @@ impl Run<'_> {
     }
 
     /// Starts the run's clock once the clients work, and injects the faults. Returns a change that is still to be undone.
-    fn under_load(&self, cluster: &Cluster, load: &Load) -> anyhow::Result<Option<Pending>> {
+    fn under_load(
+        &self,
+        cluster: &Cluster,
+        load: &Load,
+        stats: &mut RunStats,
+    ) -> anyhow::Result<Option<Pending>> {
         let run = &self.state;
         let (session, clients) = (&run.session, load.observers());
         // After an error of the harness, faults may still be active.
@@ -313,7 +318,7 @@ impl Run<'_> {
         }
         let pending = FaultDriver { run, cluster }.run_until_over(load)?;
         if pending.is_none() {
-            Healing { run, cluster }.await_recovery_under_load(load, &give_up)?;
+            Healing { run, cluster }.await_recovery_under_load(load, stats, &give_up)?;
         }
         let [reads, writes] = clients.outages.longest().map(|time| time.map(millis));
         let mut coverage = run.coverage.locked();

@@ -167,8 +167,10 @@ impl<'a> Confirmation<'a> {
             None => self.try_states(&original, &in_turns(points), (time, nodes.len() > 1), counts)?,
             failure => failure,
         };
-        let is_void = report_stray(session, &mut self.strays.locked());
-        let (Some(failure), false) = (failure, is_void) else { return Ok(()) };
+        if report_stray(session, &mut self.strays.locked()) {
+            return Ok(());
+        }
+        let Some(failure) = failure else { return Ok(()) };
         // The run's own check reports that. A copy would show the same anomaly, if it takes final reads to see it.
         if original.is_invalid(&session.dir.history())? {
             return Ok(());

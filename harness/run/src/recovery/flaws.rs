@@ -93,7 +93,8 @@ impl Check<'_> {
         if self.run.workloads[0].builtin().is_none() && !self.cluster.system().capabilities().runs_commands {
             return None;
         }
-        let failing = (self.clients.iter().chain(&self.companions))
+        let mut workloads = self.clients.iter().chain(&self.companions);
+        let failing = workloads
             .find_map(|clients| clients.progress.locked().failing_kind(self.since, Instant::now()))?;
         let symptom = printable(&format!("`{}` no longer succeeds", failing.name));
         let text = format!("{symptom} ({} attempts in a row)", failing.misses);

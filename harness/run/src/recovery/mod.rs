@@ -81,8 +81,9 @@ struct State {
     is_down: bool,
     /// Whether a wait was ended because of a violation. The cluster may merely have been slow.
     was_cut_short: bool,
-    /// Whether a flaw has been reported, and whether a failover that the system may not have was awaited in vain.
+    /// Whether a flaw has been reported.
     has_flaw: bool,
+    /// Whether a failover that the system may not have was awaited in vain.
     doubts_failover: bool,
     /// The nodes that got too few operations before the first fault for a check that they serve clients again.
     unchecked_nodes: Vec<NodeId>,
@@ -206,6 +207,11 @@ impl<'a> Check<'a> {
     /// Returns whether only the workload's clients can show that a node serves.
     pub(super) fn needs_clients(&self) -> bool {
         self.state.baseline.count(Ability::Reads) == 0 && self.cluster.system().capabilities().recovers
+    }
+
+    /// Returns how long the cluster took to take writes, if it has.
+    pub(super) fn time_to_serve(&self) -> Option<Duration> {
+        Some(self.survey.first_write? - self.since)
     }
 
     /// Returns whether a node works again within `limit`. Other faults may be active, so it need not.

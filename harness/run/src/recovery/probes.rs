@@ -44,6 +44,8 @@ pub(super) struct Probes {
 pub(super) struct Survey {
     /// Whether the cluster has acknowledged writes.
     pub(super) takes_writes: bool,
+    /// When that was first seen.
+    pub(super) first_write: Option<Instant>,
     pub(super) shown: Abilities,
     /// When anything last got better.
     pub(super) progress: Instant,
@@ -117,6 +119,7 @@ impl Probes {
         let (shown, pids, applied, targets) = Default::default();
         Survey {
             takes_writes: false,
+            first_write: None,
             shown,
             progress: Instant::now(),
             pids,
@@ -153,6 +156,9 @@ impl Probes {
             }
         } else {
             survey.takes_writes |= clients.is_none_or(|clients| clients.writes() > survey.old_writes);
+        }
+        if survey.takes_writes {
+            survey.first_write.get_or_insert_with(Instant::now);
         }
         if before != (survey.takes_writes, survey.keys_written) {
             survey.progress = Instant::now();
