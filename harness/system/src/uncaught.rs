@@ -27,6 +27,11 @@ pub const REPORT_LINES_MAX: usize = 200;
 const GAP_LINES_MAX: usize = 10;
 const NAME_CHARS_MAX: usize = 40;
 const ERROR_CHARS_MAX: usize = 300;
+/// The errors of a connection that either side has closed, in lower case.
+const CLOSED_CONNECTION: [&str; 4] =
+    ["connection reset", "broken pipe", "bad file descriptor", "socket closed"];
+/// The beginnings of the names that runtimes give to threads which have none.
+const DEFAULT_NAMES: [&str; 2] = ["Thread-", "<unnamed>"];
 
 /// The start of Python's traceback, and of the line that ends it.
 const TRACEBACK: &str = "Traceback (most recent call last):";
@@ -57,6 +62,8 @@ pub struct Uncaught {
     pub error: String,
     /// The lines of the report.
     pub lines: Vec<String>,
+    /// Whether a thread without a name has only lost its connection. Many servers start one for each.
+    pub has_ended_with_connection: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,7 +110,10 @@ pub fn read(lines: &[&str]) -> Option<Uncaught> {
         None => "a thread".to_owned(),
     };
     let lines = std::iter::once(header).chain(body).map(printable).collect();
-    Some(Uncaught { subject, error, lines })
+    let is_default = |name: &str| DEFAULT_NAMES.iter().any(|start| name.starts_with(start));
+    let has_ended_with_connection = found.name("name").is_none_or(|name| is_default(name.as_str()))
+        && CLOSED_CONNECTION.iter().any(|words| error.to_lowercase().contains(words));
+    Some(Uncaught { subject, error, lines, has_ended_with_connection })
 }
 
 /// Returns the rest of the message, the frames and the causes.

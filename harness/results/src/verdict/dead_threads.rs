@@ -30,7 +30,7 @@ const LOG_LINES_MAX: usize = 40;
 /// The dead threads of a run, one for each distinct error and the earliest first.
 pub struct DeadThreads {
     pub crashes: Vec<Problem>,
-    /// Those that a fault explains, or that the user has accepted.
+    /// Those that a fault or a closed connection explains, or that the user has accepted.
     pub excused: Vec<Warning>,
 }
 
@@ -63,9 +63,11 @@ pub fn find(dir: &RunDir, events: &[Event], is_accepted: &dyn Fn(&str) -> bool) 
     deaths.retain(|death| death.was_survived(&shutdowns));
     deaths.sort_by_key(|death| death.at_ns);
     let faults = spans(events);
-    let (excused, crashes) = deaths
-        .into_iter()
-        .partition(|death| is_accepted(&death.report.error) || death.is_explained_by(&faults));
+    let (excused, crashes) = deaths.into_iter().partition(|death| {
+        death.report.has_ended_with_connection
+            || is_accepted(&death.report.error)
+            || death.is_explained_by(&faults)
+    });
     DeadThreads { crashes: by_error(crashes).iter().map(crash).collect(), excused: by_error(excused) }
 }
 
@@ -219,6 +221,15 @@ mod tests {
         let harmless = PANIC.replace("is torn", "is harmless");
         assert_eq!(sentences(&[&[(2_000, &harmless)]]), [""; 0]);
         assert_eq!(sentences(&[&[(2_000, &harmless), (3_000, PANIC)]]).len(), 1);
+    }
+
+    #[test]
+    fn only_a_thread_without_a_name_may_end_with_its_connection() {
+        let reset = PANIC.replace("entry 5 is torn", "Connection reset by peer (os error 104)");
+        let crashes = |report: &str| sentences(&[&[(2_000, report)]]).len();
+        assert_eq!(crashes(&reset.replace("'wal'", "'<unnamed>'")), 0);
+        assert_eq!(crashes(&reset), 1);
+        assert_eq!(crashes(&PANIC.replace("'wal'", "'<unnamed>'")), 1);
     }
 
     #[test]
