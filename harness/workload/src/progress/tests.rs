@@ -1,3 +1,5 @@
+//! Stories of operations at two nodes, and what the record makes of them.
+
 use ordeal_history::{Answer, Call, Claim};
 use ordeal_system::op::Value;
 
