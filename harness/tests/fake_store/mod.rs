@@ -222,7 +222,7 @@ impl FakeStore {
         availability.silent || (self.bug == Bug::SlowRecovery && has_just_started)
     }
 
-    /// The harness probes the cluster before the clients start, and again before the final reads.
+    /// The harness probes the cluster before the clients start, before they stop, and before the final reads.
     fn refuses(&self, key: &str, call: &Call) -> bool {
         let is_read = matches!(call, Call::Read) && !key.starts_with("probe-");
         if self.bug != Bug::RefusesLastReads || !is_read {
@@ -230,7 +230,7 @@ impl FakeStore {
         }
         let probes = self.keys.lock().unwrap().get("probe-0").map_or(0, |key| key.writes);
         let mut availability = self.availability.lock().unwrap();
-        let refuses = probes == 2 && availability.refused < REFUSED_READS;
+        let refuses = probes == 3 && availability.refused < REFUSED_READS;
         availability.refused += u32::from(refuses);
         refuses
     }
