@@ -87,7 +87,8 @@ impl Strays {
         self.poll();
         let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
         let is_mapped = |stray: &Stray| {
-            let (inode, name) = (format!(" {} ", stray.inode), stray.name.to_string_lossy());
+            let inode = format!(" {} ", stray.inode);
+            let name = stray.name.to_string_lossy();
             maps.lines().any(|line| line.contains(&inode) && line.ends_with(&*name))
         };
         self.read.extend(self.watched.extract_if(.., |_, stray| is_mapped(stray)).map(|(_, stray)| stray));

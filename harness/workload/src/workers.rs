@@ -157,7 +157,8 @@ impl Workers {
             observers.progress.locked().note_client(worker.first_node);
             // Without a probe, only an operation shows that a client's process has started.
             if !part.system.capabilities().takes_probe_writes {
-                let (op, since) = (worker.draw(false)?, Instant::now());
+                let op = worker.draw(false)?;
+                let since = Instant::now();
                 worker.perform_while(op, &|| since.elapsed() < WARM_UP_TIME_MAX)?;
             }
             anyhow::Ok(worker)

@@ -109,7 +109,7 @@ pub struct Launch<'a> {
     pub outlives_thread: bool,
     /// The socket of the simulated disk that receives the program's calls of `sync` and `syncfs`.
     pub disk: Option<&'a str>,
-    /// What that disk also learns of the program's changes elsewhere.
+    /// The calls outside that disk that the program also reports to it.
     pub reported: Option<Reported>,
     /// The program's pid in a namespace that ends with it, if it gets one.
     pub first_pid: Option<u32>,

@@ -11,7 +11,7 @@ use ordeal_workload::progress::{Class, Failing, Progress};
 use super::Check;
 use super::abilities::{Abilities, Ability};
 
-/// What the workload requires of the nodes.
+/// The abilities that the workload requires of the nodes.
 #[derive(Default)]
 pub(super) struct Duties {
     pub(super) abilities: Abilities,

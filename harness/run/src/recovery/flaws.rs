@@ -1,4 +1,4 @@
-//! What can be wrong with a healed cluster although each node works: more leaders than before, a kind of operation that no
+//! The flaws of a healed cluster in which each node works: more leaders than before, a kind of operation that no
 //! longer succeeds anywhere, or nodes that disagree on the members.
 //!
 //! All are normal for a while after a fault, so they count only if they outlast the time for recovery.
@@ -21,14 +21,14 @@ const CLEAN_POLLS_AFTER_EXCESS: u32 = 10;
 
 #[derive(Clone, Default)]
 pub(super) struct Flaw {
-    /// What is wrong, in the present tense.
+    /// Its description, in the present tense.
     pub(super) text: String,
     /// The same without what varies between runs.
     pub(super) symptom: String,
     /// The last error of the system, if any.
     pub(super) error: String,
     pub(super) node: Option<NodeId>,
-    /// What the user should declare, if the flaw may be the system's design.
+    /// A hint about the system file, if the flaw may be the system's design.
     pub(super) doubt: Option<&'static str>,
 }
 

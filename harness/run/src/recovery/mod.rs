@@ -117,7 +117,7 @@ type Missing = BTreeMap<NodeId, Ability>;
 
 enum WaitEnd {
     Recovered,
-    /// What was still wrong has been reported.
+    /// The remaining problems have been reported.
     Stalled,
     GivenUp,
 }

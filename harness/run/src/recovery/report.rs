@@ -28,7 +28,8 @@ impl Check<'_> {
                     session.report_missed(checks::Check::Recovery, text);
                     continue;
                 }
-                let (since_ns, reason) = (session.ns_of(self.since), problem.message.clone());
+                let since_ns = session.ns_of(self.since);
+                let reason = problem.message.clone();
                 session.report_stuck(problem);
                 let event = Event::NotRecovered { at_ns: session.now_ns(), since_ns, reason };
                 session.report_error(session.events.write(&event).map_err(Into::into));
@@ -92,7 +93,8 @@ impl Check<'_> {
             return;
         }
         let limit = self.wait_after_violation(missing).map_or(limit, |wait| wait.min(limit));
-        let (stall, limit) = (stall.as_secs(), limit.as_secs());
+        let stall = stall.as_secs();
+        let limit = limit.as_secs();
         let is_starved = self.survey.progress.elapsed().as_secs() > stall + LONG_WAIT.as_secs();
         let starved = if is_starved { ", not counting waits for a processor" } else { "" };
         let obstacle = self.obstacle(missing);
