@@ -17,6 +17,7 @@ use std::path::Path;
 use rustix::process::geteuid;
 
 use peer::PeerSocket;
+pub use peer::reports_closed_sockets;
 
 /// The message for a refused client.
 pub const REFUSAL: &str = "answers only the user who started it, since it runs without --share";
@@ -36,8 +37,8 @@ pub enum AdmitError {
     /// Another user has made it.
     #[error("it belongs to user {0}")]
     User(u32),
-    /// No process on this machine holds its other end. Usually the client has closed it already.
-    #[error("its other end is closed")]
+    /// No process on this machine holds its other end: the client has closed it, or runs under another kernel.
+    #[error("its user is unknown, since its client has closed it already or is not on this machine")]
     Gone,
     /// The kernel could not be asked.
     #[error("its user is unknown: {0}")]

@@ -7,6 +7,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::BorrowedFd;
+use std::sync::LazyLock;
 
 use rustix::io::Errno;
 use rustix::net::{
@@ -17,6 +18,8 @@ use rustix::net::{
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
+/// The state of a socket whose close has not been acknowledged.
+const TCP_FIN_WAIT1: u8 = 4;
 const TCP_LISTEN: u8 = 10;
 /// It also matches the sockets that are bound to no interface.
 const LOOPBACK_INTERFACE: u32 = 1;
@@ -29,6 +32,9 @@ const STATE_AT: usize = 17;
 const USER_AT: usize = 80;
 const INODE_AT: usize = 84;
 
+/// The first release of Linux that reports the user of a closed socket. Earlier ones report root.
+const CLOSED_SOCKET_USER_RELEASE: [u32; 2] = [6, 17];
+
 /// A connected socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PeerSocket {
@@ -36,10 +42,11 @@ pub(super) struct PeerSocket {
     pub(super) user: u32,
     /// Zero once no process holds it.
     pub(super) inode: u32,
+    state: u8,
 }
 
 impl PeerSocket {
-    /// Returns the other end of `connection`, if a process on this machine still holds it.
+    /// Returns the other end of `connection`, if it is on this machine and its user is known.
     pub(super) fn of(connection: BorrowedFd<'_>) -> io::Result<Option<PeerSocket>> {
         let Some(theirs) = peer_address(connection)? else { return Ok(None) };
         let ours = canonical(getsockname(connection)?.try_into()?);
@@ -53,9 +60,28 @@ impl PeerSocket {
         if peer_address(connection)?.is_none() {
             return Ok(None);
         }
-        // The remains of a closed socket appear to belong to root.
-        Ok(found.filter(|found| found.inode != 0))
+        Ok(found.filter(|found| found.has_user(reports_closed_sockets())))
     }
+
+    /// A closed socket keeps its user until the close is acknowledged, at most. After that it appears to be root's.
+    fn has_user(self, reports_closed_sockets: bool) -> bool {
+        self.inode != 0 || (self.state == TCP_FIN_WAIT1 && reports_closed_sockets)
+    }
+}
+
+/// Returns whether this kernel reports the user of a socket that is closed, until its peer acknowledges that.
+#[must_use]
+pub fn reports_closed_sockets() -> bool {
+    static REPORTS: LazyLock<bool> = LazyLock::new(|| {
+        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        is_at_least(&release, CLOSED_SOCKET_USER_RELEASE)
+    });
+    *REPORTS
+}
+
+fn is_at_least(release: &str, oldest: [u32; 2]) -> bool {
+    let numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|digits| digits.parse::<u32>().ok());
+    numbers.take(2).ge(oldest)
 }
 
 fn peer_address(connection: BorrowedFd<'_>) -> io::Result<Option<SocketAddr>> {
@@ -89,7 +115,7 @@ fn query(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<PeerSocket>
         return Ok(None);
     }
     let number = |at: usize| u32::from_ne_bytes(std::array::from_fn(|byte| reply[at + byte]));
-    Ok(Some(PeerSocket { user: number(USER_AT), inode: number(INODE_AT) }))
+    Ok(Some(PeerSocket { user: number(USER_AT), inode: number(INODE_AT), state: reply[STATE_AT] }))
 }
 
 fn request(local: SocketAddr, remote: SocketAddr) -> Vec<u8> {
@@ -132,8 +158,9 @@ fn find_row(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<PeerSo
     let ends = format!(": {} {} ", as_in_table(local), as_in_table(remote));
     let row = table.split_once(&ends)?.1.lines().next()?;
     let fields = Vec::from_iter(row.split_whitespace());
-    let [_state, _queues, _timer, _retransmits, user, _probes, inode, ..] = fields[..] else { return None };
-    Some(PeerSocket { user: user.parse().ok()?, inode: inode.parse().ok()? })
+    let [state, _queues, _timer, _retransmits, user, _probes, inode, ..] = fields[..] else { return None };
+    let state = u8::from_str_radix(state, 16).ok()?;
+    Some(PeerSocket { user: user.parse().ok()?, inode: inode.parse().ok()?, state })
 }
 
 /// The tables show an address as words in the machine's byte order.
@@ -172,12 +199,13 @@ mod tests {
     fn is_found_both_ways(listen: &str, dial: &str) {
         let (client, server) = connection(listen, dial);
         let inode = rustix::fs::fstat(&client).unwrap().st_ino.try_into().unwrap();
-        let expected = Some(PeerSocket { user: rustix::process::geteuid().as_raw(), inode });
+        let expected = Some(PeerSocket { user: rustix::process::geteuid().as_raw(), inode, state: 1 });
         let [local, remote] = [client.local_addr(), client.peer_addr()].map(|end| canonical(end.unwrap()));
         assert_eq!(query(local, remote).unwrap(), expected, "{dial} to {listen}");
         assert_eq!(search_tables(local, remote).unwrap(), expected, "{dial} to {listen}");
         client.shutdown(Shutdown::Write).unwrap();
-        assert_eq!(PeerSocket::of(server.as_fd()).unwrap(), expected, "a half-closed peer is still known");
+        let half_closed = PeerSocket::of(server.as_fd()).unwrap();
+        assert_eq!(half_closed.map(|peer| peer.inode), Some(inode), "a half-closed peer is still known");
     }
 
     #[test]
@@ -202,7 +230,22 @@ mod tests {
             set_socket_linger(&client, linger).unwrap();
             drop(client);
             assert_eq!(server.read(&mut [0]).unwrap_or(0), 0, "the end has arrived");
+            // This acknowledges the close at once. It fails after a reset.
+            let _ = server.shutdown(Shutdown::Write);
             assert_eq!(PeerSocket::of(server.as_fd()).unwrap(), None, "{linger:?}");
+        }
+    }
+
+    #[test]
+    fn a_closed_socket_has_a_user_only_where_the_kernel_keeps_it() {
+        let closed = |state| PeerSocket { user: 0, inode: 0, state };
+        assert!(closed(TCP_FIN_WAIT1).has_user(true));
+        assert!(!closed(TCP_FIN_WAIT1).has_user(false));
+        assert!(!closed(TCP_FIN_WAIT1 + 1).has_user(true));
+        for (release, reports) in
+            [("6.17.0-5-generic", true), ("7.0-rc1\n", true), ("6.8.12", false), ("", false)]
+        {
+            assert_eq!(is_at_least(release, CLOSED_SOCKET_USER_RELEASE), reports, "{release}");
         }
     }
 
