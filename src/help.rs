@@ -14,7 +14,7 @@ const GROUPS: [(&str, Groups); 2] = [
     (
         "",
         &[
-            ("Testing", "run system cluster nightly crash-test maelstrom doctor"),
+            ("Testing", "run system cluster nightly regress crash-test maelstrom doctor"),
             ("Inspecting", "list show logs report serve compare replay shrink export check convert"),
             ("The built-in store", "kv mr node catalog mutants"),
             ("Installing", "completions man"),
@@ -23,7 +23,7 @@ const GROUPS: [(&str, Groups); 2] = [
     (
         "cluster",
         &[
-            ("Operating", "up down status logs send exec env"),
+            ("Operating", "up down status logs send exec env wipe"),
             ("Injecting faults", "fault kill start restart pause resume partition packets heal schedule"),
             ("The built-in store", "grow shrink replace restore"),
         ],
@@ -31,12 +31,13 @@ const GROUPS: [(&str, Groups); 2] = [
 ];
 
 /// The flags that `-h` shows, for each command whose whole help is longer than a screen.
-const COMMON_FLAGS: [(&str, &str); 13] = [
+const COMMON_FLAGS: [(&str, &str); 14] = [
     ("run", "system set nodes workload time seed faults schedule store dry-run json verbose"),
     ("cluster up", "detach dir system set nodes simulated-disk"),
     ("crash-test", "system set setup run check faults seed recheck time states fail-fast store json"),
     ("nightly", "budget jobs config fail-fast resume dry-run system set store junit json"),
     ("maelstrom test", "bin workload node-count concurrency time-limit rate latency nemesis seed json"),
+    ("replay", "times confidence system set stored original keep-up store json"),
     ("show", "failing where around window limit json model key store"),
     ("check", "model consistency-models format key timeout memory store verbose json"),
     ("convert", "to force json model format key"),

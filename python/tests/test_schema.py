@@ -108,6 +108,8 @@ def test_a_passing_and_a_failing_run():
     output("logs", "logs latest")
     output("compare", "compare", passing["dir"], failing["dir"])
     output("replay", "replay --times 1", passing["dir"])
+    Path("limit.schedule").write_text("set nodes 1\nset time 1s\nset require-ops 1000000\n")
+    assert output("regress", "regress limit.schedule")["findings"][0]["verdict"] == "present"
 
 
 def test_history_files():
@@ -145,6 +147,7 @@ def test_the_store():
         for line in ["put a b", "get a", "get absent", "list --values", "health", "status"]:
             output("kv", f"kv {line}")
         output("cluster-status", "cluster status")
+        output("logs", "cluster logs")
         output("cluster-send", "cluster send n1 read a")
     finally:
         execute("cluster down")

@@ -55,6 +55,16 @@ pub struct StartOptions {
     pub waits: Waits,
 }
 
+/// The start of a local cluster.
+pub struct LocalStart<'a> {
+    /// If it has run before, one node that starts is enough.
+    pub has_run: bool,
+    /// The nodes that were added after its first start. They do not found a cluster.
+    pub added: &'a [NodeId],
+    pub waits: Waits,
+    pub give_up: &'a dyn Fn() -> bool,
+}
+
 impl Cluster {
     /// Starts all nodes in parallel and waits until they are ready.
     ///
@@ -82,24 +92,22 @@ impl Cluster {
         Cluster::prepare(config, lab, system, clock, options, Purpose::Test)?.boot(give_up)
     }
 
-    /// Like [`start`](Self::start), for a local cluster. If that `has_run` before, one node that starts is enough.
-    /// The nodes that were `added` after its first start do not found a cluster. It accepts the faults that a run
-    /// injects only into systems that claim to tolerate them.
+    /// Like [`start`](Self::start), for a local cluster. It accepts the faults that a run injects only into
+    /// systems that claim to tolerate them.
     pub fn start_local(
         config: ClusterConfig,
         lab: Arc<dyn Lab>,
         system: Arc<dyn System>,
         clock: Clock,
-        has_run: bool,
-        added: &[NodeId],
+        LocalStart { has_run, added, waits, give_up }: LocalStart<'_>,
     ) -> anyhow::Result<Cluster> {
-        let options = StartOptions { waits: Waits::shown(None), ..StartOptions::default() };
+        let options = StartOptions { waits, ..StartOptions::default() };
         let purpose = if has_run { Purpose::ExistingLocal } else { Purpose::NewLocal };
         let cluster = Cluster::prepare(config, lab, system, clock, options, purpose)?;
         for &node in added {
             cluster.launcher.mark_joining(node);
         }
-        cluster.boot(&|| false)
+        cluster.boot(give_up)
     }
 
     pub fn processes(&self) -> &Processes {
@@ -225,8 +233,7 @@ impl Cluster {
     /// Runs the system's diagnostics on all nodes at once, including spares.
     pub fn diagnostics(&self) -> Vec<Diagnostic> {
         let ask = |node| {
-            let access =
-                NodeAccess { node, address: self.env.address(node), namespace: self.lab().namespace(node) };
+            let access = NodeAccess { node, address: self.env.address(node) };
             anyhow::Ok(self.system().diagnostics(&access))
         };
         concurrently(self.all_nodes(), ask).unwrap_or_default().concat()

@@ -1,10 +1,14 @@
 //! Hands an [`Action`] to the part of the cluster that performs it. An effect that cannot be verified is an error.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::observe::Release;
 use crate::processes::KILL_TIME_MAX;
-use crate::{Action, Cluster, Evidence, NotVerified, Unmet};
+use crate::{Action, Cluster, Evidence, NotVerified, Replacement, Unmet};
+
+/// The time for each request of a replacement, which may have to wait for an election.
+const REPLACEMENT_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Cluster {
     /// Performs an action and verifies its effect. Actions on different nodes may overlap.
@@ -54,6 +58,8 @@ impl Cluster {
         let processes = self.processes();
         let supervisor = self.supervisor();
         let membership = self.membership();
+        let is_replaced = || !self.system().capabilities().admits_spares;
+        let replacement = |node| Replacement { cluster: self, node, limit: REPLACEMENT_TIME_MAX };
         let (applied_ns, proof) = match action {
             Action::Kill { node } => processes.with_lock(*node, |process| processes.kill(process)),
             Action::Pause { node } => processes.with_lock(*node, |process| processes.pause(process)),
@@ -91,6 +97,13 @@ impl Cluster {
             Action::Heal => self.network().cut(&BTreeSet::new()),
             Action::Impair { links, impairment, seed } => {
                 self.network().set_impairment(links, impairment, *seed)
+            }
+            Action::Add { node } if is_replaced() => {
+                replacement(*node).finish().map(|proof| (self.now_ns(), proof))
+            }
+            Action::Remove { node } if is_replaced() => {
+                replacement(*node).remove().map_err(anyhow::Error::msg)?;
+                Ok((self.now_ns(), "the others no longer count it".to_owned()))
             }
             Action::Add { node } => membership.add(*node),
             Action::Remove { node } => membership.remove(*node),

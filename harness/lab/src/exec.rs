@@ -38,7 +38,7 @@ use crate::sandbox::command::{Session, this_program};
 use crate::sandbox::ids::map_ids;
 use crate::sandbox::probe::Trial;
 use crate::sandbox::signals::{FORWARDED, Reap, SETUP_FAILED, SignalForwarder};
-use crate::sandbox::{offline, pids};
+use crate::sandbox::{connect, offline, pids};
 use crate::{clocks, corruption, directory};
 
 /// The user and group id of `nobody`.
@@ -77,6 +77,7 @@ struct Options {
     traced: bool,
     non_root: bool,
     is_offline_trial: bool,
+    connects: bool,
     dir: Option<OsString>,
     clocks: Option<OsString>,
     /// The socket of the server that installs replacement clocks, and whether they are fast.
@@ -140,6 +141,7 @@ impl Options {
                 Some("--traced") => options.traced = true,
                 Some("--non-root") => options.non_root = true,
                 Some("--offline") => options.is_offline_trial = true,
+                Some("--connect") => options.connects = true,
                 Some("--program") => options.program = Some(value()?),
                 Some("--dir") => options.dir = Some(value()?),
                 Some("--clocks") => options.clocks = Some(value()?),
@@ -269,6 +271,10 @@ impl Options {
         }
         if let Some((machine, own)) = self.container() {
             die_with(self.parent.context("--die-with-parent is missing")?, own_parent)?;
+            if self.connects {
+                container::enter(own)?;
+                return connect::main(&own.working_dir.join(&self.rest[0]));
+            }
             return container::run(machine, own, &self.rest);
         }
         self.machine.iter().try_for_each(host::enter)?;
@@ -295,6 +301,9 @@ impl Options {
             return pids::run(first_pid, &self.rest);
         }
         let [program, arguments @ ..] = self.rest.as_slice() else { bail!("nothing to run") };
+        if self.connects {
+            return connect::main(program.as_ref());
+        }
         let mut command = Command::new(program);
         command.args(arguments);
         if let Some(archive) = &python_module {

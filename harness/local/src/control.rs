@@ -24,6 +24,9 @@ const LINE_BYTES_MAX: u64 = 1 << 20;
 /// Long enough for all nodes to stop and to start, one after another.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+/// A cluster has its endpoints this long before its socket at most, while it enters its sandbox.
+const SANDBOX_TIME_MAX: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const SOCKET: &str = "control.sock";
 
 /// A request to the cluster.
@@ -44,6 +47,10 @@ pub enum Request {
     Nodes(String),
     /// Report whether these nodes are ready.
     Ready(Vec<NodeId>),
+    /// Report whether a node that has restarted is ready, and has caught up with a leader.
+    CaughtUp(NodeId),
+    /// Give these nodes new files.
+    Wipe(Vec<NodeId>),
     /// Report why the cluster did not serve at its start, if it did not.
     StartProblem,
     /// Bring the file with the schedule up to date.
@@ -90,6 +97,8 @@ pub enum Response {
     Refused(String),
     /// The state of the nodes.
     Status(Vec<NodeStatus>),
+    /// The cluster takes no other request than `Down` yet, because of this wait.
+    Starting { wait: Option<String>, nodes: Vec<NodeStatus> },
 }
 
 /// One node in a status.
@@ -97,7 +106,7 @@ pub enum Response {
 pub struct NodeStatus {
     /// The node.
     pub node: NodeId,
-    /// `up`, `quarantined`, `down`, `paused` or `crashed: …`.
+    /// `starting`, `up`, `quarantined`, `down`, `paused` or `crashed: …`.
     pub state: String,
     /// The process id in the caller's pid namespace.
     pub pid: Option<i32>,
@@ -117,14 +126,44 @@ pub struct NodeStatus {
     pub published: BTreeMap<u16, String>,
 }
 
-/// Sends a request to the cluster that runs in `dir`.
+/// Sends a request to the cluster that runs in `dir`. Any but `Status` and `Down` waits until that has started.
 ///
 /// # Errors
 /// When no cluster runs there, or it does not answer in time.
 pub fn send(dir: &Path, request: &Request) -> anyhow::Result<Response> {
-    let connected =
-        File::open(dir).and_then(|dir_handle| UnixStream::connect(socket_path(&dir_handle, SOCKET)));
-    let stream = connected.map_err(|error| unreachable(dir, &error))?;
+    loop {
+        match exchange(dir, request)? {
+            Response::Starting { .. } if *request != Request::Status => thread::sleep(POLL_INTERVAL),
+            response => return Ok(response),
+        }
+    }
+}
+
+/// Waits while the cluster is starting. If none runs, the caller's next step says so.
+pub fn await_start(dir: &Path) {
+    while let Ok(Response::Starting { .. }) = exchange(dir, &Request::Status) {
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn connect(dir: &Path) -> anyhow::Result<UnixStream> {
+    let since = Instant::now();
+    loop {
+        let error = match File::open(dir).and_then(|handle| UnixStream::connect(socket_path(&handle, SOCKET)))
+        {
+            Ok(stream) => return Ok(stream),
+            Err(error) => error,
+        };
+        let is_coming = error.kind() == ErrorKind::NotFound && matches!(LocalCluster::find(dir), Ok(Some(_)));
+        if !is_coming || since.elapsed() >= SANDBOX_TIME_MAX {
+            return Err(unreachable(dir, &error));
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn exchange(dir: &Path, request: &Request) -> anyhow::Result<Response> {
+    let stream = connect(dir)?;
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     write_line(&stream, request)?;
     let mut response = read_line(&stream).context("the cluster did not answer")?;
@@ -167,6 +206,11 @@ pub fn down(dir: &Path) -> anyhow::Result<()> {
         thread::sleep(Duration::from_millis(10));
     }
     Ok(())
+}
+
+/// Removes the socket of a process that exits without dropping its [`Control`].
+pub(super) fn remove_socket(dir: &Path) {
+    let _absent = std::fs::remove_file(dir.join(SOCKET));
 }
 
 /// The listening side. Removes its file when it is dropped.

@@ -34,7 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// In the detached process, leaves the terminal's session and returns true.
 pub(super) fn enter() -> anyhow::Result<bool> {
     let is_detached = std::env::var_os(VARIABLE).is_some();
-    if is_detached && !is_inside() {
+    // A cluster that was wiped has its session already.
+    if is_detached && !is_inside() && nix::unistd::getsid(None) != Ok(Pid::this()) {
         nix::unistd::setsid().context("start a new session")?;
     }
     Ok(is_detached)
@@ -56,18 +57,23 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
     let path = dir.join(LOG);
     let log = File::create(&path).with_context(|| format!("create {}", path.display()))?;
     let mut child = spawn(log.try_clone()?, log)?;
-    let (started, mut impaired_since) = (Instant::now(), None);
+    let mut started = Instant::now();
+    let mut impaired_since = None;
     loop {
         let output = || std::fs::read_to_string(&path).unwrap_or_default();
-        let repeat_warnings = || output().lines().filter(|line| line.starts_with("warning: ")).for_each(say);
+        let is_remark = |line: &&str| line.starts_with("warning: ") || line.starts_with("note: ");
+        let repeat_warnings = || output().lines().filter(is_remark).for_each(say);
         if let Some(status) = child.try_wait()? {
             say(output().trim_end());
             let code = status.code().and_then(|code| u8::try_from(code).ok()).filter(|&code| code != 0);
             return Ok(code.unwrap_or(Cause::SetUp.code()));
         }
-        // The control socket answers once all nodes have passed their readiness check.
-        let ready =
+        let mut ready =
             LocalCluster::find(dir)?.and_then(|it| Some((it, control::send(dir, &Request::Status).ok()?)));
+        // The start has time limits of its own.
+        if ready.take_if(|(_, status)| matches!(status, Response::Starting { .. })).is_some() {
+            started = Instant::now();
+        }
         let is_impaired = matches!(&ready, Some((_, Response::Status(nodes))) if nodes.iter().any(|node| node.state != "up"));
         impaired_since = is_impaired.then(|| impaired_since.unwrap_or_else(Instant::now));
         let is_running = ready.is_some();
@@ -112,7 +118,7 @@ pub(super) fn repair_hint(dir: &Path) -> String {
     )
 }
 
-fn serves(dir: &Path, cluster: &LocalCluster) -> bool {
+pub(super) fn serves(dir: &Path, cluster: &LocalCluster) -> bool {
     // Alarms are ignored, since clearing them takes a running cluster.
     let health = || Client::new(ClientConfig::new(&cluster.endpoints))?.health();
     let is_available = || health().is_ok_and(|health| health.unavailable.is_empty());

@@ -8,31 +8,33 @@
 //!   shell ──tcp──▶ outer, 127.0.0.1:port ──unix, forward-n2.sock──▶ inner ──tcp──▶ n2, 10.77.0.2:7000
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use anyhow::Context;
-use ordeal_client::audience::{AdmitError, Audience};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use ordeal_client::audience::Audience;
 use ordeal_client::wire::NodeId;
-use ordeal_output::progress::say;
+use socket2::{SockRef, Socket, TcpKeepalive};
 
+use super::admission::{ACCEPT_BACKOFF, Gate, Refusals};
 use super::{access, socket_path};
 
-/// The limit on concurrent connections, which cost three threads each. It is per node, so that a paused node
-/// does not block the others.
-const CONNECTIONS_MAX: usize = 256;
-/// How long a half-closed connection stays open.
-const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection takes two descriptors on each side. The nodes inherit the limit, and some programs close every possible one.
+const DESCRIPTORS_WANTED: u64 = 1 << 16;
+/// How long a client may be idle before the kernel checks that it is still there.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(5);
 /// How long a stopping cluster may take to release its ports.
 const REBIND_TIMEOUT: Duration = Duration::from_secs(1);
-const SHARE_HINT: &str = "hint: `ordeal cluster up --share` admits all local users";
 
 /// The outer side: binds a loopback port for each node and forwards in the background. Reuses the addresses
 /// in `previous` if they are free.
@@ -60,26 +62,18 @@ pub fn listen(
 
 /// Passes the connections of a listener to the inner side, in the background.
 pub fn relay(listener: TcpListener, dir: &Path, channel: String, audience: Audience) -> io::Result<()> {
-    let (dir, open) = (dir.to_owned(), Arc::default());
-    let relay = thread::Builder::new().name(format!("forward-{channel}")).spawn(move || {
-        // A refused client may retry many times per second.
-        let mut reported = BTreeSet::new();
-        for stream in listener.incoming().flatten() {
-            match audience.admit(&stream) {
-                Ok(()) => {
-                    let (dir, channel) = (dir.clone(), channel.clone());
-                    spawn_limited(&open, move || forward_to_sandbox(&stream, &channel, &dir));
-                }
-                Err(AdmitError::Gone) => {}
-                Err(stranger) => {
-                    if reported.insert(stranger.to_string()) {
-                        say(&format!("warning: refused a connection to {channel}: {stranger}\n{SHARE_HINT}"));
-                    }
-                }
-            }
+    allow_many_descriptors()?;
+    let dir = dir.to_owned();
+    let refusals = Arc::new(Refusals::new(&channel));
+    let connections = Gate::new(listener, audience).open(Arc::clone(&refusals))?;
+    thread::Builder::new().name(format!("forward-{channel}")).spawn(move || {
+        for stream in connections {
+            let dir = dir.clone();
+            let channel = channel.clone();
+            spawn_connection(&refusals, move || forward_to_sandbox(stream, &channel, &dir));
         }
-    });
-    relay.map(drop)
+    })?;
+    Ok(())
 }
 
 /// Binds an address that a stopping cluster may still hold.
@@ -101,6 +95,7 @@ pub fn rebind(address: &str) -> io::Result<TcpListener> {
 /// # Errors
 /// When a socket cannot be made.
 pub fn accept(dir: &Path, targets: impl IntoIterator<Item = (impl ToString, String)>) -> anyhow::Result<()> {
+    allow_many_descriptors()?;
     let dir_handle = File::open(dir)?;
     for (channel, target) in targets {
         let channel = channel.to_string();
@@ -108,74 +103,74 @@ pub fn accept(dir: &Path, targets: impl IntoIterator<Item = (impl ToString, Stri
         let _removed = std::fs::remove_file(&path);
         let listener = access::listen_privately(&dir_handle, &socket(&channel))
             .with_context(|| format!("listen on {}", path.display()))?;
-        let open = Arc::default();
+        let refusals = Arc::new(Refusals::new(&channel));
         thread::Builder::new().name(format!("forward-{channel}")).spawn(move || {
-            for stream in listener.incoming().flatten() {
+            for stream in listener.incoming() {
                 let target = target.clone();
-                spawn_limited(&open, move || forward_to_node(&stream, &target));
+                match stream {
+                    Ok(stream) => spawn_connection(&refusals, move || forward_to_node(stream, &target)),
+                    Err(_) => thread::sleep(ACCEPT_BACKOFF),
+                }
             }
         })?;
     }
     Ok(())
 }
 
-/// Runs `work` in a new thread, or drops the connection if there are too many.
-fn spawn_limited(open: &Arc<AtomicUsize>, work: impl FnOnce() -> io::Result<()> + Send + 'static) {
-    if open.fetch_add(1, Ordering::Relaxed) >= CONNECTIONS_MAX {
-        open.fetch_sub(1, Ordering::Relaxed);
-        return;
-    }
-    let counter = Arc::clone(open);
-    let spawned = thread::Builder::new().name("forward-one".to_owned()).spawn(move || {
-        // On an error the connection closes, just as if the node were down.
-        let _closed = work();
-        counter.fetch_sub(1, Ordering::Relaxed);
+fn allow_many_descriptors() -> io::Result<()> {
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    Ok(setrlimit(Resource::RLIMIT_NOFILE, soft.max(hard.min(DESCRIPTORS_WANTED)), hard)?)
+}
+
+/// Runs `work` in a new thread. On an error the connection closes, just as if the node were down.
+fn spawn_connection(refusals: &Arc<Refusals>, work: impl FnOnce() -> io::Result<()> + Send + 'static) {
+    let log = Arc::clone(refusals);
+    let spawned = thread::Builder::new().name("forward-requests".to_owned()).spawn(move || {
+        if let Err(error) = work() {
+            log.report_if_exhausted(&error);
+        }
     });
-    if spawned.is_err() {
-        open.fetch_sub(1, Ordering::Relaxed);
+    if let Err(error) = spawned {
+        refusals.report_if_exhausted(&error);
     }
 }
 
-fn forward_to_sandbox(client: &TcpStream, channel: &str, dir: &Path) -> io::Result<()> {
+fn forward_to_sandbox(client: TcpStream, channel: &str, dir: &Path) -> io::Result<()> {
     let inner = UnixStream::connect(socket_path(&File::open(dir)?, &socket(channel)))?;
     client.set_nodelay(true)?;
-    join(client, &inner)
+    // A half-close looks like a close, and a paused node answers neither. Only a probe shows that the client has left.
+    let probes = TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_TIME);
+    SockRef::from(&client).set_tcp_keepalive(&probes)?;
+    join(&client.into(), &inner.into())
 }
 
-fn forward_to_node(outer: &UnixStream, target: &str) -> io::Result<()> {
+fn forward_to_node(outer: UnixStream, target: &str) -> io::Result<()> {
     let node = TcpStream::connect(target)?;
     node.set_nodelay(true)?;
-    join(&node, outer)
+    join(&outer.into(), &node.into())
 }
 
-/// Copies in both directions. A half-close looks like a disconnect, and a paused node would answer neither,
-/// so the second direction ends [`HALF_CLOSE_TIMEOUT`] after the first.
-fn join(tcp: &TcpStream, unix: &UnixStream) -> io::Result<()> {
-    let (up_done, ended) = mpsc::channel();
-    let down_done = up_done.clone();
-    let up = move || {
-        let _ended = io::copy(&mut &*tcp, &mut &*unix);
-        let _ignored = unix.shutdown(Shutdown::Write);
-        let _sent = up_done.send(());
-    };
-    let down = move || {
-        let _ended = io::copy(&mut &*unix, &mut &*tcp);
-        let _ignored = tcp.shutdown(Shutdown::Write);
-        let _sent = down_done.send(());
-    };
+/// Copies in both directions, until both have ended or the client has left.
+fn join(client: &Socket, server: &Socket) -> io::Result<()> {
     thread::scope(|scope| {
-        let start = |name: &str| thread::Builder::new().name(name.to_owned());
-        let started = start("forward-up")
-            .spawn_scoped(scope, up)
-            .and_then(|_| start("forward-down").spawn_scoped(scope, down));
-        if started.is_ok() {
-            let _first = ended.recv();
-            let _second = ended.recv_timeout(HALF_CLOSE_TIMEOUT);
-        }
-        // Wakes the other direction.
-        let _ignored = (tcp.shutdown(Shutdown::Both), unix.shutdown(Shutdown::Both));
-        started.map(drop)
+        let replies = thread::Builder::new().name("forward-replies".to_owned());
+        replies.spawn_scoped(scope, || copy_to_end(server, client))?;
+        copy_to_end(client, server);
+        // Without events, `poll` waits for a hang-up: a reset, or the end of the replies too.
+        let mut hang_up = [PollFd::new(client.as_fd(), PollFlags::empty())];
+        while poll(&mut hang_up, PollTimeout::NONE) == Err(Errno::EINTR) {}
+        // Wakes the other thread.
+        let _ = server.shutdown(Shutdown::Both);
+        Ok(())
     })
+}
+
+fn copy_to_end(mut from: &Socket, mut to: &Socket) {
+    if io::copy(&mut from, &mut to).is_err() {
+        // Its peer must notice that nobody reads any more.
+        let _ = from.shutdown(Shutdown::Both);
+    }
+    let _ = to.shutdown(Shutdown::Write);
 }
 
 fn socket(channel: &str) -> String {
@@ -185,8 +180,7 @@ fn socket(channel: &str) -> String {
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
-
-    use nix::sys::resource::{Resource, getrlimit, setrlimit};
+    use std::sync::mpsc;
 
     use super::*;
 
@@ -247,33 +241,33 @@ mod tests {
     }
 
     #[test]
-    fn an_unresponsive_node_does_not_block_the_others() {
-        let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
-        setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max).expect("raise the soft limit");
+    fn many_open_connections_are_all_forwarded() {
         let dir = tempfile::tempdir().expect("a directory");
-        let ((paused, first), (healthy, second)) = (node(), node());
-        accept(dir.path(), BTreeMap::from([(NodeId(1), first), (NodeId(2), second)])).expect("inner");
-        let outer =
-            listen(dir.path(), &[NodeId(1), NodeId(2)], &BTreeMap::new(), Audience::Owner).expect("outer");
-        let abandoned = (0..CONNECTIONS_MAX).map(|_| {
-            let _client = TcpStream::connect(&outer[&NodeId(1)]).expect("connect");
-            paused.accept().expect("the connection is forwarded")
-        });
-        let _open = Vec::from_iter(abandoned);
-        let echo = echo(healthy);
-        is_echoed(&outer[&NodeId(2)], "hello");
+        let (node, target) = node();
+        accept(dir.path(), BTreeMap::from([(NodeId(1), target)])).expect("inner");
+        let outer = listen(dir.path(), &[NodeId(1)], &BTreeMap::new(), Audience::Owner).expect("outer");
+        let connect = |_| {
+            let client = TcpStream::connect(&outer[&NodeId(1)]).expect("connect");
+            (client, node.accept().expect("the connection is forwarded"))
+        };
+        let _open = Vec::from_iter((0..300).map(connect));
+        let echo = echo(node);
+        is_echoed(&outer[&NodeId(1)], "hello");
         echo.join().expect("echo");
     }
 
     #[test]
-    fn a_connection_ends_when_one_side_closes_and_the_other_is_silent() {
-        let (node, target) = node();
-        let client = TcpStream::connect(target).expect("connect");
-        let (tcp, _) = node.accept().expect("a connection");
-        let (unix, _silent) = UnixStream::pair().expect("a pair");
+    fn a_half_closed_connection_lasts_until_its_client_leaves() {
+        let (client, near) = UnixStream::pair().expect("a pair");
+        let (far, mut server) = UnixStream::pair().expect("a pair");
+        let (done, ended) = mpsc::channel();
+        thread::spawn(move || done.send(join(&near.into(), &far.into())));
+        client.shutdown(Shutdown::Write).expect("half-close");
+        assert_eq!(server.read(&mut [0]).expect("the end of the request"), 0);
+        assert!(ended.recv_timeout(Duration::from_millis(2500)).is_err(), "a slow reply is awaited");
+        server.write_all(b"!").expect("reply");
+        assert_eq!((&client).read(&mut [0]).expect("the reply"), 1);
         drop(client);
-        let (shutdown, ended) = mpsc::channel();
-        thread::spawn(move || shutdown.send(join(&tcp, &unix)));
-        ended.recv_timeout(5 * HALF_CLOSE_TIMEOUT).expect("it ends").expect("no error");
+        ended.recv_timeout(Duration::from_secs(60)).expect("it ends").expect("no error");
     }
 }

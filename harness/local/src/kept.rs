@@ -26,6 +26,7 @@ use ordeal_base::files;
 use ordeal_base::units::nanos;
 use ordeal_client::local::LocalCluster;
 use ordeal_lab::is_inside;
+use ordeal_lab::sandbox::bind;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::say;
 use ordeal_plan::Options;
@@ -36,7 +37,7 @@ use serde::{Deserialize, Serialize};
 
 use super::control::{self, Control, Response};
 use super::membership::SharedCluster;
-use super::operator::{Resize, Running};
+use super::operator::{EVENTS, Resize, Running};
 use super::schedule::ScheduleFile;
 use super::{detach, dir_flag, exec, send, up};
 
@@ -110,6 +111,8 @@ impl ClusterDirectory {
             options.system = Some(result.dir.path().join(FILE_NAME).display().to_string());
         }
         let schedule = ScheduleFile::new(dir, options, None)?;
+        // Its logs go on from those of the run.
+        fs::copy(result.dir.events(), dir.join(EVENTS)).context("copy the run's events")?;
         let cluster = Arc::new(SharedCluster::new(cluster));
         let control = Control::listen(dir)?;
         let _published = LocalCluster::default().publish(dir).context("announce the cluster")?;
@@ -143,7 +146,10 @@ impl ClusterDirectory {
 impl Drop for ClusterDirectory {
     /// The sandbox removes the files of a container's users, and its parent those that a kill of the sandbox leaves.
     fn drop(&mut self) {
-        let _removed = fs::remove_dir_all(&self.0);
+        // This process must not enter a disk that it serves itself.
+        if !is_inside() || bind::hide_mounts(&self.0).is_ok() {
+            let _removed = fs::remove_dir_all(&self.0);
+        }
     }
 }
 

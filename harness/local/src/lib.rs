@@ -4,6 +4,7 @@
 #![expect(missing_docs, reason = "private to the workspace")]
 
 mod access;
+mod admission;
 mod control;
 mod detach;
 mod exec;
@@ -18,13 +19,17 @@ mod pids;
 mod ports;
 mod quarantine;
 mod resize;
+mod rolling;
 mod schedule;
 mod send;
+mod source;
 mod split;
+mod starting;
 mod status;
 mod terminal;
 mod unsaved;
 mod up;
+mod wipe;
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -118,7 +123,7 @@ Examples:
   ordeal cluster env
   ordeal cluster env --dir /tmp/five")]
     Env(ClusterDir),
-    /// Print the nodes' logs.
+    /// Print the logs of the nodes and the faults, on one clock.
     #[command(after_help = "\
 Examples:
   ordeal cluster logs --tail 20
@@ -161,8 +166,16 @@ Examples:
     #[command(after_help = "\
 Examples:
   ordeal cluster restart leader
-  ordeal cluster restart n1 n2 --dir /tmp/five")]
-    Restart(NodeArgs),
+  ordeal cluster restart all --rolling")]
+    Restart(RestartArgs),
+    /// Delete the data of nodes, and start them anew.
+    #[command(after_help = "\
+Examples:
+  ordeal cluster wipe n2     # it joins the others again
+  ordeal cluster wipe all    # a new cluster, on the same ports
+
+With [admin] in its system file, a node is first removed from the members. `all` also works on a stopped cluster.")]
+    Wipe(NodeArgs),
     /// Pause nodes with SIGSTOP.
     #[command(after_help = "\
 Examples:
@@ -220,6 +233,15 @@ struct NodeArgs {
     nodes: Vec<String>,
     #[command(flatten)]
     cluster: ClusterDir,
+}
+
+#[derive(Debug, Args)]
+struct RestartArgs {
+    #[command(flatten)]
+    nodes: NodeArgs,
+    /// Restart one node at a time, leaders last, and wait until each has caught up.
+    #[arg(long)]
+    rolling: bool,
 }
 
 #[derive(Debug, Args)]
@@ -288,6 +310,7 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
         }
         ClusterCommand::Env(cluster) => {
             kept::refuse(&cluster.dir)?;
+            control::await_start(&cluster.dir);
             return print(&access::exports(&cluster.dir, &access::find(&cluster.dir)?)).map(|()| 0);
         }
         ClusterCommand::Logs(args) => return logs::logs(&args).map(|()| 0),
@@ -302,8 +325,18 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
         ClusterCommand::Fault(args) => (args.cluster, Request::Fault(args.words.join(" ")), false),
         ClusterCommand::Kill(args) => return args.send(|nodes| Request::Fault(format!("kill {nodes}"))),
         ClusterCommand::Pause(args) => return args.send(|nodes| Request::Fault(format!("pause {nodes}"))),
-        ClusterCommand::Start(args) => return args.send(Request::Start),
-        ClusterCommand::Restart(args) => return args.send(Request::Restart),
+        ClusterCommand::Start(args) => {
+            source::warn_if_edited(&args.cluster.dir);
+            return args.send(Request::Start);
+        }
+        ClusterCommand::Restart(RestartArgs { nodes, rolling }) => {
+            source::warn_if_edited(&nodes.cluster.dir);
+            if rolling {
+                return rolling::restart(&nodes.cluster.dir, nodes.nodes.join(" "));
+            }
+            return nodes.send(Request::Restart);
+        }
+        ClusterCommand::Wipe(args) => return wipe::run(&args),
         ClusterCommand::Resume(args) => return args.send(Request::Resume),
         ClusterCommand::Partition(args) => (args.cluster, Request::Partition(args.split), false),
         ClusterCommand::Packets(args) => (args.cluster, Request::Packets(args.links, args.impairment), false),
@@ -352,6 +385,11 @@ fn show(dir: &Path, response: Response, json: bool) -> anyhow::Result<u8> {
             print(&status::as_table(&nodes, !dir.join(FILE_NAME).exists()))?;
             quarantine::among(&nodes).for_each(|node| quarantine::warn(node, dir));
         }
+        Response::Starting { nodes, .. } if json => print(&status::as_json(&nodes)?)?,
+        Response::Starting { nodes, wait } => {
+            let wait = wait.map(|line| format!("{line}\n")).unwrap_or_default();
+            print(&(status::as_table(&nodes, false) + &wait))?;
+        }
         Response::Invalid(reason) => return Ok(usage(&reason)),
         Response::Refused(reason) => bail!("{reason}"),
         Response::Done(_) | Response::Nodes(_) | Response::NotReady { .. } => {}
@@ -359,16 +397,32 @@ fn show(dir: &Path, response: Response, json: bool) -> anyhow::Result<u8> {
     Ok(0)
 }
 
-/// Asks again and again, so that the cluster stays free for other commands.
 fn await_ready(dir: &Path, nodes: Vec<NodeId>) -> anyhow::Result<u8> {
-    let (request, since, mut is_announced) = (Request::Ready(nodes), Instant::now(), false);
+    match await_answer(dir, &Request::Ready(nodes))? {
+        Waited::Answer(response) => show(dir, response, false),
+        Waited::TimedOut { reason } => {
+            say(&format!("warning: {reason}\nhint: it keeps running, and may need other nodes"));
+            Ok(0)
+        }
+    }
+}
+
+/// The end of a wait for nodes.
+enum Waited {
+    Answer(Response),
+    TimedOut { reason: String },
+}
+
+/// Asks again and again while nodes are not ready, so that the cluster stays free for other commands.
+fn await_answer(dir: &Path, request: &Request) -> anyhow::Result<Waited> {
+    let since = Instant::now();
+    let mut is_announced = false;
     loop {
-        match control::send(dir, &request)? {
+        match control::send(dir, request)? {
             Response::NotReady { reason, timeout_ms }
                 if since.elapsed() >= Duration::from_millis(timeout_ms) =>
             {
-                say(&format!("warning: {reason}\nhint: it keeps running, and may need other nodes"));
-                return Ok(0);
+                return Ok(Waited::TimedOut { reason });
             }
             Response::NotReady { reason, .. } => {
                 if since.elapsed() >= QUIET_WAIT && !std::mem::replace(&mut is_announced, true) {
@@ -376,7 +430,7 @@ fn await_ready(dir: &Path, nodes: Vec<NodeId>) -> anyhow::Result<u8> {
                 }
                 std::thread::sleep(READY_INTERVAL);
             }
-            other => return show(dir, other, false),
+            other => return Ok(Waited::Answer(other)),
         }
     }
 }

@@ -1,24 +1,27 @@
-//! `ordeal cluster logs`: prints and follows the logs of a running or stopped cluster.
+//! `ordeal cluster logs`: prints and follows the logs and the faults of a running or stopped cluster, on one clock.
 
-use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
-use ordeal_history::display::printable;
 use ordeal_plan::node_names::NodeNames;
+use ordeal_report::log_printer::LogPrinter;
+use ordeal_results::artifacts::LogLine;
+use ordeal_results::artifacts::logs::LogFollower;
 use ordeal_system::file::FILE_NAME;
 use ordeal_system::{ExternalSystem, System};
+use regex_lite::Regex;
 
 use super::{ClusterDir, control, detach, split};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The name under which the output of a detached cluster's own process appears.
+const SUPERVISOR: &str = "cluster";
 
 #[derive(Debug, Args)]
 pub(super) struct LogsArgs {
@@ -27,9 +30,15 @@ pub(super) struct LogsArgs {
     /// Print only the last N lines of each log.
     #[arg(long, short = 'n', value_name = "N")]
     tail: Option<usize>,
+    /// Print only the lines whose text matches this regular expression.
+    #[arg(long, value_name = "RE", allow_hyphen_values = true, value_parser = Regex::new)]
+    grep: Option<Regex>,
     /// Keep printing new lines until the cluster stops.
     #[arg(long, short)]
     follow: bool,
+    /// Print one line of JSON for each line.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterDir,
 }
@@ -40,74 +49,75 @@ pub(super) fn logs(args: &LogsArgs) -> anyhow::Result<()> {
     let mut all: Vec<NodeId> =
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect();
     all.sort();
-    let mut paths = Vec::new();
-    if args.nodes.is_empty() && dir.join(detach::LOG).exists() {
-        paths.push(("cluster".to_owned(), dir.join(detach::LOG)));
-    }
-    ensure!(!all.is_empty() || !paths.is_empty(), control::not_running(dir));
+    ensure!(!all.is_empty() || dir.join(detach::LOG).exists() || is_running(dir), control::not_running(dir));
     let file = dir.join(FILE_NAME);
     let system =
         file.exists().then(|| ExternalSystem::load(&file.to_string_lossy(), &[])).and_then(Result::ok);
     let names = system.map(|system| NodeNames::of(&system.capabilities())).unwrap_or_default();
-    let named = args.nodes.iter().map(|name| split::named(name, &all, &names));
-    let named = named.collect::<anyhow::Result<Vec<_>>>()?.concat();
-    for &node in if args.nodes.is_empty() { &all } else { &named } {
-        paths.push((names.label(node), dir.join(node.to_string()).join("log")));
+    // JSON keeps the numbers.
+    let shown = if args.json { NodeNames::default() } else { names.clone() };
+    let mut nodes = Vec::new();
+    for name in &args.nodes {
+        nodes.extend(split::named(name, &all, &names)?.into_iter().map(|node| shown.label(node)));
     }
-    let open = |(name, path): &(String, PathBuf)| {
-        let prefix = if paths.len() > 1 { format!("{name} | ") } else { String::new() };
-        let file = File::open(path).with_context(|| format!("open {}", path.display()))?;
-        Ok(Log { prefix, path: path.clone(), reader: BufReader::new(file), partial: Vec::new() })
-    };
-    let mut logs = paths.iter().map(open).collect::<anyhow::Result<Vec<Log>>>()?;
-    match print(&mut logs, args, dir) {
+    let printer =
+        LogPrinter { nodes, grep: args.grep.clone(), is_json: args.json, names, ..LogPrinter::default() };
+    match print(LogFollower::of_cluster(dir, shown), &printer, args) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         printed => printed.context("print the logs"),
     }
 }
 
-fn print(logs: &mut [Log], args: &LogsArgs, dir: &Path) -> io::Result<()> {
+fn print(mut follower: LogFollower, printer: &LogPrinter, args: &LogsArgs) -> io::Result<()> {
+    let dir = &args.cluster.dir;
     let mut tail = args.tail;
+    let mut supervisor_lines = 0;
     loop {
         // Checked first, so that the last lines of a stopping cluster are still printed.
-        let continues = args.follow && LocalCluster::find(dir)?.is_some();
-        for log in logs.iter_mut() {
-            let lines = log.new_lines(tail.unwrap_or(usize::MAX))?;
-            io::stdout().write_all(String::from_iter(lines).as_bytes())?;
+        let continues = args.follow && is_running(dir);
+        let mut lines = supervisor_output(dir, supervisor_lines);
+        supervisor_lines += lines.len();
+        lines.extend(follower.poll());
+        let mut lines = Vec::from_iter(printer.select(lines.into_iter()));
+        if let Some(count) = tail.take() {
+            keep_last(&mut lines, count);
         }
+        printer.print(lines.into_iter())?;
         if !continues {
             return Ok(());
         }
-        tail = None;
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-struct Log {
-    prefix: String,
-    path: PathBuf,
-    reader: BufReader<File>,
-    /// The start of a line that is still being written.
-    partial: Vec<u8>,
+fn is_running(dir: &Path) -> bool {
+    LocalCluster::find(dir).is_ok_and(|found| found.is_some())
 }
 
-impl Log {
-    /// Returns the last `count` complete lines since the previous call.
-    fn new_lines(&mut self, count: usize) -> io::Result<VecDeque<String>> {
-        let inode = self.reader.get_ref().metadata()?.ino();
-        let is_rotated = std::fs::metadata(&self.path).is_ok_and(|current| current.ino() != inode);
-        let mut lines = VecDeque::new();
-        while self.reader.read_until(b'\n', &mut self.partial)? > 0 && self.partial.ends_with(b"\n") {
-            let line = String::from_utf8_lossy(&self.partial).trim_end().replace('\t', "    ");
-            lines.push_back(format!("{}{}\n", self.prefix, printable(&line)));
-            self.partial.clear();
-            if lines.len() > count {
-                lines.pop_front();
-            }
-        }
-        if is_rotated {
-            self.reader = BufReader::new(File::open(&self.path)?);
-        }
-        Ok(lines)
-    }
+/// Returns the whole lines that a detached cluster has printed, after the first `skipped`. They have no times.
+fn supervisor_output(dir: &Path, skipped: usize) -> Vec<LogLine> {
+    let bytes = std::fs::read(dir.join(detach::LOG)).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let lines = (1..).zip(text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')));
+    let line = |(number, text): (u64, &str)| LogLine {
+        at_ns: None,
+        node: Some(SUPERVISOR.into()),
+        number,
+        text: text.to_owned(),
+    };
+    lines.skip(skipped).map(line).collect()
+}
+
+/// Keeps the last `count` lines of each node, and the faults among them.
+fn keep_last(lines: &mut Vec<LogLine>, count: usize) {
+    let mut seen = BTreeMap::new();
+    lines.reverse();
+    lines.retain(|line| {
+        let later: &mut usize = seen.entry(line.node.clone()).or_default();
+        *later += 1;
+        *later <= count
+    });
+    lines.reverse();
+    let first_ns = lines.iter().filter(|line| line.node.is_some()).find_map(|line| line.at_ns);
+    lines.retain(|line| line.node.is_some() || line.at_ns >= first_ns);
 }

@@ -11,6 +11,7 @@ use ordeal_output::progress::say;
 use ordeal_plan::Options;
 use serde::{Deserialize, Serialize};
 
+use super::source::Source;
 use super::{UpArgs, WRITABLE};
 
 /// The nodes that a cluster can gain between two starts.
@@ -37,6 +38,8 @@ pub(super) struct ClusterManifest {
     pub(super) node_args: Vec<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) simulated_disk: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) source: Option<Source>,
 }
 
 impl ClusterManifest {
@@ -58,6 +61,7 @@ impl ClusterManifest {
             shards: args.shards.unwrap_or(64),
             node_args: Vec::new(),
             simulated_disk: args.simulated_disk,
+            source: None,
         };
         // Do not store settings with which no node can start.
         if let Some(replicas) = manifest.replicas.filter(|&replicas| replicas > manifest.nodes) {

@@ -17,14 +17,15 @@ use ordeal_output::progress::{explain, say};
 use ordeal_results::artifacts::EventLog;
 use ordeal_results::artifacts::fault_log::FaultLog;
 use ordeal_run::nemesis::manual::{InvalidWords, ManualFaults};
+use ordeal_system::Gauge;
 use regex_lite::Regex;
 
 use super::control::{NodeChange, NodeStatus, Request, Response};
 use super::schedule::ScheduleFile;
 use super::{dir_flag, ports, quarantine, split};
 
-/// The injector's log, which exists while the cluster runs.
-const EVENTS: &str = "events.jsonl";
+/// The injector's log, from which `cluster logs` takes the faults.
+pub(super) const EVENTS: &str = "events.jsonl";
 
 pub(super) enum Message {
     Request(Request, Sender<Response>),
@@ -51,16 +52,20 @@ pub(super) struct Running<'a> {
 struct Operator<'a> {
     running: &'a Running<'a>,
     faults: ManualFaults<'a>,
+    /// The applied index that each restarted node has to reach.
+    catch_up_targets: BTreeMap<NodeId, u64>,
 }
 
 impl Running<'_> {
     /// Returns at the first [`Message::Stop`], with its error if it has one, or at the first resize that is possible.
     pub(super) fn serve(&self, messages: &Receiver<Message>) -> anyhow::Result<Option<Resize>> {
-        let path = self.dir.join(EVENTS);
-        let _stale = std::fs::remove_file(&path);
-        let events = EventLog::create(&path)?;
+        let events = EventLog::append(&self.dir.join(EVENTS))?;
         let log = FaultLog { events: &events, now_ns: self.now_ns };
-        let mut operator = Operator { running: self, faults: ManualFaults::new(self.cluster, log) };
+        let mut operator = Operator {
+            running: self,
+            faults: ManualFaults::new(self.cluster, log),
+            catch_up_targets: BTreeMap::new(),
+        };
         let ended = loop {
             match messages.recv_timeout(operator.faults.next_end().unwrap_or(Duration::MAX)) {
                 Ok(Message::Request(Request::Resize(change), reply))
@@ -76,7 +81,6 @@ impl Running<'_> {
             }
         };
         operator.save_schedule();
-        let _gone = std::fs::remove_file(&path);
         ended
     }
 }
@@ -104,6 +108,7 @@ impl Operator<'_> {
             Request::Down => return Ok(Response::Done("stopping".to_owned())),
             Request::Nodes(words) => return Ok(Response::Nodes(self.faults.nodes(words)?)),
             Request::Ready(nodes) => return self.readiness(nodes),
+            Request::CaughtUp(node) => return self.catch_up(*node),
             Request::StartProblem => {
                 let problem = cluster
                     .supervisor()
@@ -121,10 +126,12 @@ impl Operator<'_> {
             Request::Start(words) => self.faults.nodes(words).and_then(|nodes| self.faults.start(&nodes)),
             Request::Resume(words) => self.faults.nodes(words).and_then(|nodes| self.faults.resume(&nodes)),
             Request::Restart(words) => self.faults.nodes(words).and_then(|nodes| self.faults.restart(&nodes)),
+            Request::Wipe(nodes) => self.faults.wipe(nodes),
             Request::Partition(text) => self.partition(text),
             Request::Packets(links, impairment) => self.impair(links, *impairment),
             Request::Heal => self.faults.heal(),
         };
+        self.catch_up_targets.clear();
         self.save_schedule();
         changed?;
         let mut started = cluster.nodes().to_vec();
@@ -196,6 +203,29 @@ impl Operator<'_> {
             }
         }
         Ok(Response::Done(String::new()))
+    }
+
+    /// Like [`Operator::readiness`]. The node must also have applied what its leader had when it was first asked.
+    fn catch_up(&mut self, node: NodeId) -> anyhow::Result<Response> {
+        let cluster = self.running.cluster;
+        let timeout_ms = millis(cluster.supervisor().ready_timeout(false));
+        if let Response::NotReady { reason, .. } = self.readiness(&[node])? {
+            return Ok(Response::NotReady { reason, timeout_ms });
+        }
+        let done = Response::Done(String::new());
+        if !cluster.role_of(node).reports_leader {
+            return Ok(done);
+        }
+        let membership = cluster.membership();
+        let Some(leader) = membership.leader(cluster.group_of(node)) else {
+            return Ok(Response::NotReady { reason: "no node leads".to_owned(), timeout_ms });
+        };
+        let Some(ahead) = membership.gauge(leader, Gauge::Applied) else { return Ok(done) };
+        let target = *self.catch_up_targets.entry(node).or_insert(ahead);
+        if membership.gauge(node, Gauge::Applied).is_some_and(|applied| applied >= target) {
+            return Ok(done);
+        }
+        Ok(Response::NotReady { reason: self.for_caller(&format!("{node} has not caught up")), timeout_ms })
     }
 
     fn status(&self) -> Vec<NodeStatus> {

@@ -91,6 +91,7 @@ struct Store<'a> {
 impl<'a> Store<'a> {
     fn open(dir: &'a Path) -> anyhow::Result<Store<'a>> {
         super::kept::refuse(dir)?;
+        control::await_start(dir);
         let local = access::find(dir)?;
         if local.system.is_some() {
             let message = "only a cluster of the built-in store can change its nodes\nhint: start one with other --nodes in another --dir";

@@ -133,6 +133,7 @@ struct Sender {
 pub(super) fn run(args: SendArgs) -> anyhow::Result<u8> {
     let SendArgs { node, operation, arguments, workload, timeout, json, cluster } = args;
     let dir = &cluster.dir;
+    control::await_start(dir);
     let mut nodes = Vec::new();
     if let Some(words) = node {
         nodes = match control::send(dir, &Request::Nodes(words))? {

@@ -27,6 +27,13 @@ pub(super) fn end(dir: &Path) -> anyhow::Result<()> {
     std::fs::rename(dir.join(UNSAVED), dir.join(SAVED)).with_context(|| format!("write in {}", dir.display()))
 }
 
+/// Records that the disks are empty.
+pub(super) fn forget(dir: &Path) {
+    for name in [UNSAVED, SAVED] {
+        let _absent = std::fs::remove_file(dir.join(name));
+    }
+}
+
 /// If the cluster was killed, warns and takes the manifest's nodes back to the last clean stop.
 pub(super) fn recover(dir: &Path, manifest: &mut ClusterManifest) -> anyhow::Result<()> {
     let path = dir.join(UNSAVED);

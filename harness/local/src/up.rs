@@ -17,15 +17,16 @@ use ordeal_builtin::adapter::{OrdealOptions, OrdealSystem};
 use ordeal_builtin::resize::NODES_MAX;
 use ordeal_client::audience::Audience;
 use ordeal_client::wire::NodeId;
-use ordeal_cluster::{Cluster, ClusterConfig, NodeState};
+use ordeal_cluster::{Cluster, ClusterConfig, LocalStart, NodeState};
 use ordeal_lab::disk::Disks;
 use ordeal_lab::procfs::has_signal;
 use ordeal_lab::{Lab, LabKind, NetChoice, ProxyLab, choose, disk, is_inside, reexec_inside};
 use ordeal_output::progress::say;
+use ordeal_output::waits::Waits;
 use ordeal_plan::headings::{FAULTS, STORE, SYSTEM};
 use ordeal_plan::node_names::NodeNames;
-use ordeal_system::file::FILE_NAME;
-use ordeal_system::{ExternalSystem, System};
+use ordeal_results::artifacts::logs::LogFollower;
+use ordeal_system::System;
 use signal_hook::iterator::Signals;
 
 use super::access::{self, HttpArgs};
@@ -35,10 +36,12 @@ use super::manifest::ClusterManifest;
 use super::membership::{Membership, SharedCluster};
 use super::operator::{Message, Resize, Running};
 use super::schedule::ScheduleFile;
-use super::{TLS, WRITABLE, detach, dir_flag, exec, forward, kept, ports, quarantine, send, unsaved, usage};
+use super::source::Chosen;
+use super::starting::{self, Starting};
+use super::{
+    TLS, WRITABLE, detach, dir_flag, exec, forward, kept, ports, quarantine, send, unsaved, usage, wipe,
+};
 
-/// Holds the path of the compose file that the cluster's system file was translated from.
-const COMPOSE_SOURCE: &str = "compose-source";
 /// Includes the replay of a node's log.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A declared port may never open.
@@ -56,13 +59,13 @@ pub struct UpArgs {
     /// Answer every user of this machine. By default, the ports of a cluster without TLS answer only you and root.
     #[arg(long)]
     share: bool,
-    /// A preset, a system file or a compose file [default: the directory's, or the built-in store]
+    /// A preset, a system file or a compose file [default: the directory's, as it is today, or the built-in store]
     #[arg(long, visible_alias = "compose", value_name = "NAME|FILE", help_heading = SYSTEM)]
     #[arg(conflicts_with_all = ["groups", "replicas", "shards", "node_bin", "node_arg"])]
-    system: Option<String>,
+    pub(super) system: Option<String>,
     /// Set a parameter of the system; can be repeated. Without --system, the others keep their values.
     #[arg(long, value_name = "KEY=VALUE", help_heading = SYSTEM)]
-    set: Vec<String>,
+    pub(super) set: Vec<String>,
     /// Number of nodes of a new cluster.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     #[arg(help_heading = SYSTEM)]
@@ -72,7 +75,7 @@ pub struct UpArgs {
     pub(super) simulated_disk: bool,
     /// The network between the nodes.
     #[arg(long, value_enum, default_value_t, help_heading = FAULTS)]
-    net: NetChoice,
+    pub(super) net: NetChoice,
     /// Initial number of data groups; add more with: ordeal kv groups join g2=n4,n5,n6
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64), help_heading = STORE)]
     pub(super) groups: Option<u32>,
@@ -97,10 +100,20 @@ pub struct UpArgs {
     http: HttpArgs,
 }
 
-/// Runs the cluster until it is stopped.
-pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
+/// Runs the cluster until it is stopped, and again after each wipe.
+pub(super) fn up(args: UpArgs) -> anyhow::Result<u8> {
+    let dir = args.dir.clone();
+    let code = run(args)?;
+    if code == 0 && !is_inside() && wipe::is_requested(&dir) {
+        return Err(wipe::start_again());
+    }
+    Ok(code)
+}
+
+fn run(mut args: UpArgs) -> anyhow::Result<u8> {
     kept::refuse(&args.dir)?;
-    let external = external_system(&mut args)?;
+    let chosen = Chosen::of(&mut args)?;
+    let external = chosen.as_ref().map(|chosen| &chosen.system);
     if external.is_none() && !args.set.is_empty() {
         return Ok(usage(&format!(
             "--set needs a system, and {} remembers none\nhint: name one with --system; the built-in store takes --node-arg",
@@ -135,9 +148,12 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let control = Control::listen(&args.dir)?;
     if !is_inside() {
         access::forget_addresses_of_original(&args.dir, FORWARDED)?;
+        if wipe::is_requested(&args.dir) {
+            wipe::delete_data(&args.dir, &mut manifest)?;
+        }
         unsaved::recover(&args.dir, &mut manifest)?;
     }
-    let name = external.as_ref().map(|system| system.summary().name);
+    let name = external.map(|system| system.summary().name);
     let tls = args.dir.join(TLS);
     let certificates = (args.tls || tls.exists()).then(|| Certificates::open(&tls, &manifest.node_ids()));
     let certificates = certificates.transpose()?;
@@ -146,12 +162,15 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let networked = [manifest.node_ids(), reserved.clone()].concat();
     let publish = |addresses: BTreeMap<NodeId, String>| {
         let (later, members) = addresses.into_iter().partition(|(node, _)| reserved.contains(node));
-        access::publish(&args.dir, &members, later, (&args.http, name), certificates.as_ref(), audience)
+        let published =
+            access::publish(&args.dir, &members, later, (&args.http, name), certificates.as_ref(), audience);
+        wipe::forget_request(&args.dir);
+        published
     };
     if choice.kind == LabKind::Kernel && !is_inside() {
         drop(control);
-        if let Some(system) = &external {
-            save_system(system, &args, &manifest.node_ids())?;
+        if let Some(chosen) = &chosen {
+            chosen.save(&args, &mut manifest)?;
         }
         let path = args.dir.join(FORWARDED);
         let previous: Option<BTreeMap<NodeId, String>> =
@@ -169,21 +188,21 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let lab: Arc<dyn Lab> = match choice.kind {
         LabKind::Kernel => {
             let inner = ordeal_lab::open(choice.kind, &networked)?;
-            Arc::new(Forwarded::new(inner, &args.dir, external.as_ref())?)
+            Arc::new(Forwarded::new(inner, &args.dir, external)?)
         }
         LabKind::Proxy => Arc::new(ProxyLab::for_clients(&networked, audience)?),
     };
     let _published = if is_inside() { None } else { Some(publish(lab.members())?) };
     let current = manifest.with_node_args(&args.node_arg);
     let run_options = current.options(args.node_bin.as_deref(), external.is_none());
-    let mut schedule = ScheduleFile::new(&args.dir, run_options, external.as_ref())?;
+    let mut schedule = ScheduleFile::new(&args.dir, run_options, external)?;
     let has_run = match external {
         Some(_) => ordeal_cluster::is_set_up(&args.dir),
-        None => manifest.node_ids().iter().any(|node| args.dir.join(node.to_string()).exists()),
+        None => manifest.node_ids().iter().any(|node| args.dir.join(node.to_string()).join("data").exists()),
     };
     let store = OrdealSystem::new(options(args.node_bin, &current)?);
-    let system: Arc<dyn System> = match (external, certificates) {
-        (Some(system), _) => Arc::new(system),
+    let system: Arc<dyn System> = match (chosen, certificates) {
+        (Some(chosen), _) => Arc::new(chosen.system),
         (None, Some(certificates)) => Arc::new(certificates.secure(store)?),
         (None, None) => Arc::new(store),
     };
@@ -197,11 +216,27 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         clocks: ordeal_lab::clocks::follows_exec(),
     };
     let origin = Instant::now();
-    let now_ns = move || nanos(origin.elapsed());
-    let cluster = Cluster::start_local(config, lab, system, Arc::new(now_ns), has_run, &manifest.added)?;
-    if has_run {
-        await_nodes(&cluster, origin + PORT_TIMEOUT, &args.dir);
-    }
+    // The clock of the logs goes on where the last start has left it.
+    let earlier_ns = LogFollower::of_cluster(&args.dir, NodeNames::default()).last_ns().unwrap_or(0);
+    let now_ns = move || earlier_ns + nanos(origin.elapsed());
+    let (shutdown, ended) = mpsc::channel();
+    stop_on_signals(shutdown.clone())?;
+    let mut messages = receive_messages(&control, shutdown, ended)?;
+    let mut addresses = lab.members();
+    addresses.retain(|node, _| config.nodes.contains(node));
+    let starting = Starting { dir: &args.dir, addresses, waits: Waits::shown(None) };
+    let started = starting.during(&mut messages, |give_up| {
+        let start = LocalStart { has_run, added: &manifest.added, waits: starting.waits.clone(), give_up };
+        let cluster = Cluster::start_local(config, lab, system, Arc::new(now_ns), start)?;
+        if has_run {
+            await_nodes(&cluster, &|| give_up() || origin.elapsed() >= PORT_TIMEOUT, &args.dir);
+        }
+        Ok(cluster)
+    })?;
+    let Some(cluster) = started else {
+        say(&starting::stopped_message(&args.dir));
+        return Ok(0);
+    };
     let cluster = Arc::new(SharedCluster::new(cluster));
     if manifest.simulated_disk {
         unsaved::begin(&args.dir, &manifest)?;
@@ -210,8 +245,6 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     if current != manifest {
         current.write(&args.dir)?;
     }
-    let (shutdown, ended) = mpsc::channel();
-    stop_on_signals(shutdown.clone())?;
     exec::serve(&args.dir, &cluster)?;
     send::serve(&args.dir, &cluster)?;
     quarantine::warn_at_start(&cluster.read(), &args.dir);
@@ -223,7 +256,6 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         say("hint: Ctrl-C stops the cluster and keeps its data");
     }
     watch_crashes(&cluster, dir_flag(&args.dir));
-    let messages = receive_messages(&control, shutdown, ended)?;
     let mut membership = Membership::new(&args.dir, current, reserved);
     let ended = loop {
         let served = Running {
@@ -252,12 +284,14 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         unsaved::end(&args.dir)?;
     }
     ended?;
-    say(&format!("down; the data is kept in {}", args.dir.display()));
+    if !wipe::is_requested(&args.dir) {
+        say(&format!("down; the data is kept in {}", args.dir.display()));
+    }
     Ok(0)
 }
 
 /// Waits for the ports that no probe covers, as a first start has done, and warns of the nodes that are not back.
-fn await_nodes(cluster: &Cluster, deadline: Instant, dir: &Path) {
+fn await_nodes(cluster: &Cluster, give_up: &dyn Fn() -> bool, dir: &Path) {
     let names = NodeNames::of(&cluster.system().capabilities());
     for &node in cluster.nodes() {
         let problem = loop {
@@ -265,7 +299,7 @@ fn await_nodes(cluster: &Cluster, deadline: Instant, dir: &Path) {
                 (_, NodeState::Crashed { how, .. }) => break Some(format!("did not start: {how}")),
                 (_, NodeState::Down) => break Some("did not start".to_owned()),
                 (None, _) => break None,
-                (Some(reason), _) if Instant::now() >= deadline => {
+                (Some(reason), _) if give_up() => {
                     break Some(format!("is not ready: {reason}"));
                 }
                 (Some(_), _) => thread::sleep(Duration::from_millis(50)),
@@ -296,69 +330,6 @@ pub(super) fn receive_messages(
     };
     control.serve(pass_on, shutdown)?;
     Ok(messages)
-}
-
-/// Loads the system that the flags name or the directory remembers, and applies its default size to `args`.
-fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> {
-    let (path, is_new) = (args.dir.join(FILE_NAME), !args.dir.join(ClusterManifest::FILE).exists());
-    let hint = "hint: name another --dir";
-    ensure!(!(is_new && path.exists()), "{} does not belong to a cluster\n{hint}", path.display());
-    // A new value of a variable needs a new translation.
-    if args.system.is_none()
-        && !args.set.is_empty()
-        && let Ok(source) = std::fs::read_to_string(args.dir.join(COMPOSE_SOURCE))
-    {
-        args.system = Some(source);
-        args.set.splice(..0, ExternalSystem::load(&path.to_string_lossy(), &[])?.definition().assignments());
-    }
-    let stored_set = if args.system.is_none() { &args.set[..] } else { &[] };
-    let stored =
-        path.exists().then(|| ExternalSystem::load(&path.to_string_lossy(), stored_set)).transpose()?;
-    let stored_name = stored.as_ref().map(|system| system.summary().name);
-    let named = args.system.as_ref().map(|name| ExternalSystem::load(name, &args.set)).transpose()?;
-    let Some(system) = named.or(stored) else { return Ok(None) };
-    ensure!(
-        is_new || stored_name == Some(system.summary().name),
-        "{} holds the data of another system\n{hint}",
-        args.dir.display()
-    );
-    if is_new && args.nodes.is_none() {
-        let nodes = system.definition().defaults(None)?["nodes"]
-            .parse()
-            .ok()
-            .filter(|nodes| (1..=NODES_MAX).contains(nodes));
-        args.nodes = Some(nodes.with_context(|| format!("[defaults]: `nodes` must be 1 to {NODES_MAX}"))?);
-    }
-    args.nodes.iter().try_for_each(|&nodes| system.definition().check_size(nodes))?;
-    system.check_installed()?;
-    system.definition().check_network(args.net)?;
-    Ok(Some(system))
-}
-
-/// Stores the system file in the cluster's directory, unless the nodes could not follow its changes.
-fn save_system(system: &ExternalSystem, args: &UpArgs, nodes: &[NodeId]) -> anyhow::Result<()> {
-    let path = args.dir.join(FILE_NAME);
-    if (args.system.is_some() || !args.set.is_empty()) && path.exists() {
-        let stored = ExternalSystem::load(&path.to_string_lossy(), &[])?;
-        for warning in system.reconfiguration().take_over(
-            &stored,
-            &args.set,
-            &args.dir,
-            nodes,
-            ordeal_cluster::is_set_up(&args.dir),
-        )? {
-            say(&format!("warning: {warning}"));
-        }
-    }
-    if let Some(name) = &args.system {
-        let source = args.dir.join(COMPOSE_SOURCE);
-        let _stale = std::fs::remove_file(&source);
-        if system.definition().is_compose() {
-            std::fs::write(&source, std::path::absolute(name)?.display().to_string())
-                .with_context(|| format!("write {}", source.display()))?;
-        }
-    }
-    system.save_private(&args.dir).map(drop)
 }
 
 fn options(node_bin: Option<PathBuf>, manifest: &ClusterManifest) -> anyhow::Result<OrdealOptions> {

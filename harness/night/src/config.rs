@@ -93,6 +93,9 @@ pub struct Settings {
     /// The fault kinds that the system is not meant to survive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub opt_in_faults: Vec<String>,
+    /// The workloads of the system file, unless the night was given one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub workloads: Vec<String>,
     /// Whether a weak profile fails the night.
     #[serde(default)]
     pub require_coverage: bool,

@@ -28,6 +28,7 @@ pub mod policy;
 pub mod profiles;
 pub mod recipe;
 pub mod record;
+pub mod regressions;
 pub mod report;
 mod retention;
 pub mod serve;

@@ -149,6 +149,8 @@ pub(super) struct ProfileStats {
     /// The times that each possible rare state was seen under a fault.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) states: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) workloads: BTreeSet<String>,
     #[serde(default)]
     pub(super) failovers: u64,
     /// The runs that passed but were weak, and the latest reason of each kind, with its hint.
@@ -350,6 +352,7 @@ impl ProfileStats {
         for (name, count) in &other.states {
             *self.states.entry(name.clone()).or_default() += count;
         }
+        self.workloads.extend(other.workloads.iter().cloned());
         self.failovers += other.failovers;
         self.by_role.add(&other.by_role);
         self.weak_runs += other.weak_runs;

@@ -16,11 +16,14 @@ const STORED_REPLAYS: (u32, u32) = (3, 300);
 pub(super) const RATE_REPLAYS: u32 = 10;
 /// A shrunk schedule that passes this often and never fails is discarded.
 const SHRUNK_PASSES_MAX: u32 = 5;
-/// A shorter night searches first, and leaves triage to its end.
+/// A rate that `shrink` has measured with this many replays needs no more.
+pub(super) const SHRINK_RATE_REPLAYS: u32 = 4;
+/// The default shares of the jobs' time, in a night of at least an hour and in a shorter one. Only failures use them.
 const LONG_NIGHT_MS: u64 = 3_600_000;
-/// The default shares of the budget. A short night can seldom finish a shrink, however much of its time that gets.
 const LONG_NIGHT_PERCENT: u64 = 20;
-const SHORT_NIGHT_PERCENT: u64 = 10;
+const SHORT_NIGHT_PERCENT: u64 = 50;
+/// A group gets at least the first time, if that much is left, and at most the second.
+const GROUP_MS_MIN: u64 = 2 * 60_000;
 const GROUP_MS_MAX: u64 = 20 * 60_000;
 
 impl Group {
@@ -106,12 +109,8 @@ pub(super) fn pending<'a>(past: &[Record], tonight: &'a Record) -> Vec<(&'a Stri
 pub(super) fn allowance_ms(tonight: &Record, committed_ms: u64) -> u64 {
     let settings = &tonight.settings;
     let total_ms = settings.budget_ms * settings.jobs * percent(settings) / 100;
-    (total_ms.saturating_sub(tonight.triage_ms + committed_ms) / 2).min(GROUP_MS_MAX)
-}
-
-/// Returns the time from which a short night gives one job to triage. A long one need not wait.
-pub(super) fn start_ms(settings: &Settings) -> Option<u64> {
-    (settings.budget_ms < LONG_NIGHT_MS).then(|| settings.budget_ms * (100 - percent(settings)) / 100)
+    let left_ms = total_ms.saturating_sub(tonight.triage_ms + committed_ms);
+    (left_ms / 2).clamp(GROUP_MS_MIN, GROUP_MS_MAX).min(left_ms)
 }
 
 /// Returns the largest share of the budget for triage.
@@ -147,9 +146,12 @@ mod tests {
     use crate::record::Example;
 
     #[test]
-    fn a_short_night_leaves_triage_to_its_last_tenth() {
-        let start_of = |budget_ms| start_ms(&Settings { budget_ms, ..Settings::default() });
-        assert_eq!([600_000, 3_600_000].map(start_of), [Some(540_000), None]);
+    fn a_group_gets_two_minutes_even_in_a_short_night() {
+        let allowance_s = |budget_s: u64| {
+            let settings = Settings { budget_ms: 1_000 * budget_s, jobs: 1, ..Settings::default() };
+            allowance_ms(&Record { settings, ..Record::default() }, 0) / 1_000
+        };
+        assert_eq!([60, 300, 600, 3_600, 36_000].map(allowance_s), [30, 120, 150, 360, 1_200]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod escape;
 pub mod exit;
 pub mod failure;
 pub mod interrupt;
+pub mod junit;
 pub mod problem;
 pub mod progress;
 pub mod secrets;

@@ -90,7 +90,8 @@ impl Waits {
         }
     }
 
-    fn line(&self) -> Option<String> {
+    /// Describes the innermost wait.
+    pub fn line(&self) -> Option<String> {
         self.subjects.locked().last().map(|subject| format!("waiting for {subject}"))
     }
 

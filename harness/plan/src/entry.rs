@@ -1,7 +1,7 @@
 //! One line of a schedule: a fault or an episode, with its time.
 //!
 //! ```text
-//! 1.5 on answer 987: kill leader for 2s     TIME [TRIGGER:] FAULT for TIME
+//! 1.5 on answer 987: kill leader for 2s     TIME [TRIGGER:] FAULT [for TIME]
 //! episode figure-8 seed 7
 //! ```
 //!
@@ -13,7 +13,9 @@ use std::fmt;
 use ordeal_system::faults::Driver;
 
 use super::text::digits;
-use super::{EventTrigger, Fault, FaultKind, KindSet, Sequence, SyntaxError, Trigger, Victims, Words};
+use super::{
+    AdminChange, EventTrigger, Fault, FaultKind, KindSet, Sequence, SyntaxError, Trigger, Victims, Words,
+};
 
 /// The episode that needs the simulated disk although it injects only kills.
 pub const KILL_POINT: &str = "kill-point";
@@ -69,6 +71,9 @@ pub fn timed_families(entries: &[Entry]) -> Vec<FaultKind> {
 }
 
 impl Entry {
+    /// The duration of a fault whose line has none. A run replaces it by the rest of its time.
+    pub const UNTIL_END: u64 = YEAR_MS + 1;
+
     pub fn timed(at_ms: u64, for_ms: u64, fault: Fault) -> Entry {
         Entry { at_ms, for_ms, trigger: None, item: Item::Fault(fault) }
     }
@@ -89,11 +94,8 @@ impl Entry {
         let at_ms = if begins_with_event { 0 } else { read_time(words)? };
         let trigger = Trigger::read(words)?;
         let item = read_triggered(words, trigger.as_ref())?;
-        let for_ms = if words.has_event && words.peek().is_none() {
-            match &item {
-                Item::Fault(fault) if fault.is_instant() => 0,
-                _ => DEFAULT_FOR_MS,
-            }
+        let for_ms = if words.peek().is_none() {
+            default_duration_ms(&item, words.has_event)
         } else {
             words.must("for")?;
             read_time(words)?
@@ -182,27 +184,20 @@ impl Entry {
         Entry { at_ms, for_ms, trigger: Some(Trigger::Answered(answered)), item: self.item.clone() }
     }
 
-    /// Returns an episode that keeps its conditions, but chooses its own events and faults.
-    pub fn without_steps(&self) -> Entry {
-        let mut entry = self.clone();
-        // A walk is nothing but its steps.
-        if let Item::Episode(episode) = &mut entry.item
-            && episode.sequence.walk.is_empty()
-        {
-            episode.sequence =
-                Sequence { conditions: episode.sequence.conditions.clone(), ..Sequence::default() };
-        }
-        entry
-    }
-
-    /// Returns the number of a walk's written steps, and zero for any other entry.
-    pub fn walk_length(&self) -> usize {
-        self.episode().map_or(0, |episode| episode.sequence.walk.len())
-    }
-
-    /// Returns the number of faults that it stands for: each step of a walk, and otherwise one.
+    /// Returns the number of faults that it stands for: the steps of a walk that are faults, and otherwise one.
     pub fn fault_count(&self) -> usize {
-        self.walk_length().max(1)
+        match self.episode() {
+            Some(episode) if !episode.sequence.walk.is_empty() => {
+                episode.sequence.walk.iter().filter(|step| step.is_fault()).count()
+            }
+            _ => 1,
+        }
+    }
+
+    /// Returns whether it is an episode whose steps are written out.
+    pub fn has_steps(&self) -> bool {
+        self.episode()
+            .is_some_and(|episode| !episode.sequence.walk.is_empty() || !episode.sequence.steps.is_empty())
     }
 }
 
@@ -227,6 +222,9 @@ impl fmt::Display for Entry {
         write!(f, "{} ", digits(self.at_ms))?;
         if let Some(trigger) = &self.trigger {
             write!(f, "{trigger} ")?;
+        }
+        if self.for_ms == Entry::UNTIL_END {
+            return self.item.fmt(f);
         }
         write!(f, "{} for {}", self.item, digits(self.for_ms))
     }
@@ -259,6 +257,16 @@ fn read_triggered(words: &mut Words<'_>, trigger: Option<&Trigger>) -> Result<It
         }
     }
     Ok(item)
+}
+
+/// Returns the duration of a line without `for`.
+fn default_duration_ms(item: &Item, follows_event: bool) -> u64 {
+    match item {
+        Item::Fault(fault) if follows_event && fault.is_instant() => 0,
+        _ if follows_event => DEFAULT_FOR_MS,
+        Item::Fault(fault) if !fault.parameters().is_some_and(AdminChange::is_instant) => Entry::UNTIL_END,
+        Item::Fault(_) | Item::Episode(_) => 0,
+    }
 }
 
 fn read_time(words: &mut Words<'_>) -> Result<u64, SyntaxError> {

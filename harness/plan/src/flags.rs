@@ -11,6 +11,7 @@ use ordeal_lab::NetChoice;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::DiskModel;
 
+use crate::run_setting::{Recurrence, RunSetting};
 use crate::{ActionInterval, FaultSelection, Goal, Mix, ReadLevel, Strategy, Variation, WorkloadName};
 
 /// A field of a struct that clap parses.
@@ -102,6 +103,7 @@ macro_rules! flag_values {
     )*};
 }
 flag_values!(variant => DiskModel, NetChoice, ReadLevel, Strategy, Variation);
+flag_values!(displayed => Recurrence, RunSetting);
 flag_values!(displayed => bool, u16, u32, u64, usize, String);
 flag_values!(displayed => ActionInterval, ConsistencyModel, FaultSelection, Goal, Mix, Speed, WorkloadName);
 

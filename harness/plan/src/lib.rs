@@ -26,6 +26,7 @@ mod mix;
 mod names;
 pub mod node_names;
 mod options;
+pub mod run_setting;
 pub mod schedule;
 mod settings;
 pub mod shared_slots;
@@ -77,7 +78,7 @@ pub use self::swarm::swarm;
 pub use self::text::seconds;
 pub use self::trigger::Trigger;
 pub use self::victims::{Role, Victims};
-pub use self::walk::{Absence, DEGRADING_KINDS, HOLD_MS_MAX, Verb, WalkStep};
+pub use self::walk::{Absence, DEGRADING_KINDS, HOLD_MS_MAX, STEPS_MAX, Verb, WAIT_PERCENT_MAX, WalkStep};
 pub use self::workload_name::{KeyKind, WorkloadName};
 
 /// The version of `plan.json`.

@@ -22,6 +22,8 @@ const BURST_PERIOD_MS: RangeInclusive<u64> = 10..=10_000;
 /// The name of the default.
 const EVEN: &str = "even";
 
+type MixChange = fn(Mix) -> Mix;
+
 /// The shares and the rhythm of the clients' operations. It is parsed from the syntax of `--mix`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mix {
@@ -74,23 +76,19 @@ impl Mix {
         }
     }
 
-    /// Returns the even mix, and then those in which one part of this one is as usual.
-    #[must_use]
-    pub fn simpler(self) -> Vec<Mix> {
-        let even = Mix::default();
-        let mut mixes = vec![
-            even,
-            Mix { burst_period_ms: None, ..self },
-            Mix { large_percent: even.large_percent, size_kb: None, ..self },
-            Mix { write_once_percent: even.write_once_percent, ..self },
-            Mix { write_percent: even.write_percent, ..self },
-            Mix { delete_percent: even.delete_percent, ..self },
-            Mix { keys: even.keys, ..self },
-            Mix { has_slow_watcher: false, ..self },
-        ];
-        mixes.retain(|mix| *mix != self);
-        mixes
-    }
+    /// The parts of a mix, each with a function that makes it as usual.
+    pub const PARTS: [(&str, MixChange); 7] = [
+        ("bursts", |mix| Mix { burst_period_ms: None, ..mix }),
+        ("large values", |mix| Mix { large_percent: Mix::default().large_percent, size_kb: None, ..mix }),
+        ("keys that are written once", |mix| Mix {
+            write_once_percent: Mix::default().write_once_percent,
+            ..mix
+        }),
+        ("writes", |mix| Mix { write_percent: Mix::default().write_percent, ..mix }),
+        ("deletes", |mix| Mix { delete_percent: Mix::default().delete_percent, ..mix }),
+        ("keys", |mix| Mix { keys: Mix::default().keys, ..mix }),
+        ("watchers", |mix| Mix { has_slow_watcher: false, ..mix }),
+    ];
 
     /// Returns whether it writes more data per operation than the default does.
     #[must_use]

@@ -16,6 +16,7 @@ use ordeal_output::secrets;
 use super::declare::{millis, name, path, settings, text};
 use super::entry::kinds_of;
 use super::headings::{SEARCH, STORE, SYSTEM, WORKLOAD};
+use super::run_setting::{RUN_FLAGS, Recurrence, RunSetting};
 use super::{
     ActionInterval, Entry, FaultKind, FaultSelection, Goal, KindSet, Mix, ReadLevel, Settings, Variation,
     WorkloadName, has_episodes,
@@ -177,6 +178,14 @@ settings! {
         /// --time is then the limit, 10m by default, at which a missed goal exits with code 14
         #[arg(long, value_name = "GOALS", value_delimiter = ',', help_heading = WORKLOAD)]
         until: Vec<Goal> = replace => "until" list;
+        /// The `set` lines for the flags in [`RUN_FLAGS`].
+        #[arg(skip)]
+        run_settings: Vec<RunSetting> = append;
+        /// The signature of the failure that a saved finding reproduces, and the share of its replays that did, as in `4/5`.
+        #[arg(skip)]
+        finding: Option<String> = Option::or => "finding" text;
+        #[arg(skip)]
+        recurs: Option<Recurrence> = Option::or => "recurs" text;
     }
 }
 
@@ -365,6 +374,11 @@ impl Options {
                 options.episode_faults = Some(selection);
             }
             "time" if value == "auto" => options.auto_time = true,
+            _ if RUN_FLAGS.contains(&name) => {
+                options.run_settings.push(RunSetting { name: name.to_owned(), value: value.to_owned() });
+            }
+            "finding" => options.finding = Some(value.to_owned()),
+            "recurs" => options.recurs = Some(value.parse()?),
             "stalls" => options.stalls = Some(read_bool(name, value)?),
             "confined" => options.confined = Some(read_bool(name, value)?),
             // The flags that need each other are checked once the whole schedule is known.

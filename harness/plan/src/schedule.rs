@@ -52,11 +52,6 @@ impl ScheduleError {
         }
     }
 
-    /// Returns whether the line is malformed, as opposed to one that the system does not allow.
-    pub fn is_of_syntax(&self) -> bool {
-        self.reason.is_some()
-    }
-
     /// Returns the message without the number of the line or the word.
     pub fn without_position(&self) -> &str {
         self.reason.as_ref().unwrap_or(&self.message)
@@ -74,6 +69,9 @@ impl FromStr for Schedule {
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.options)?;
+        for setting in &self.options.run_settings {
+            writeln!(f, "{setting}")?;
+        }
         for entry in &self.entries {
             writeln!(f, "{entry}")?;
         }

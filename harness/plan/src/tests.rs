@@ -342,7 +342,8 @@ fn handwritten_faults_are_parsed_and_errors_name_the_word() {
     check("1 kill for 1", "word 3: `for`, expected a node like n3, or a role");
     check("1 on answer 7 kill n1 for 1", "word 4: `7`, expected the number of an answer, like 987:");
     check("1 when n1 rests: kill n1 for 1", "word 4: `rests:`, expected `leads`");
-    check("1 kill n1", "word 4: the line ends, expected `for`");
+    check("1 kill n1 for", "word 5: the line ends, expected seconds");
+    assert_eq!(read("1 kill n1").expect("it lasts to the end").for_ms, Entry::UNTIL_END);
     check("1 kill n1 for ever", "word 5: `ever`, expected seconds");
     check("1 kill n1 for 1 or 2", "word 6: `or`, expected the end");
     check("1 cut n1 > others for 1", "word 5: `others`, expected `rest`, or the nodes on the other side");

@@ -14,6 +14,13 @@ const ROUND_MS_MIN: u64 = 250;
 /// The most entries that repetition makes, which bounds the size of the stored plan.
 const REPEATED_MAX: u64 = 100_000;
 
+/// Gives the faults whose lines have no duration the rest of `time_ms`.
+pub fn close_open_ends(entries: &mut [Entry], time_ms: u64) {
+    for entry in entries.iter_mut().filter(|entry| entry.for_ms == Entry::UNTIL_END) {
+        entry.for_ms = time_ms.saturating_sub(entry.at_ms).max(ROUND_MS_MIN);
+    }
+}
+
 /// Returns the length of one round of entries that are repeated.
 pub fn round_ms(entries: &[Entry]) -> u64 {
     let pause_ms = if has_episodes(entries) { 0 } else { RECOVERY_MS };
@@ -46,7 +53,10 @@ pub fn rescale(entries: &mut [Entry], time: Option<&mut Duration>, from: Speed, 
     let scale = |ms: u64| ms.saturating_mul(from.factor().into()).div_ceil(to.factor().into());
     for entry in entries {
         let at_ms = scale(entry.at_ms);
-        let for_ms = (scale(entry.until_ms()) - at_ms).max(entry.for_ms.min(1));
+        let for_ms = match entry.for_ms {
+            Entry::UNTIL_END => Entry::UNTIL_END,
+            for_ms => (scale(entry.until_ms()) - at_ms).max(for_ms.min(1)),
+        };
         *entry = Entry { for_ms, ..entry.moved_to(at_ms) };
     }
     if let Some(time) = time {

@@ -11,8 +11,8 @@ use ordeal_client::wire::NodeId;
 use super::{EventTrigger, Fault, FaultKind, Strike, SyntaxError, Victims, Words};
 
 /// Several times as many as a walk draws.
-const STEPS_MAX: usize = 200;
-const WAIT_PERCENT_MAX: u32 = 10_000;
+pub const STEPS_MAX: usize = 200;
+pub const WAIT_PERCENT_MAX: u32 = 10_000;
 /// The simulated disk releases a held call after four seconds.
 pub const HOLD_MS_MAX: u64 = 3_000;
 /// The kinds of fault under which a node can go on working.
@@ -26,6 +26,8 @@ pub struct WalkStep {
     pub node: NodeId,
     /// Whether the node led. A replay then takes the node that leads, and gives it this name for the rest of the walk.
     pub is_leader: bool,
+    /// Whether a replay must take a node that does not lead. Any `leader` in the walk implies that for new names.
+    pub is_follower: bool,
     /// The fault of a `degrade` step.
     pub degradation: Option<Fault>,
     /// A fault at an event on the node during this step. It lasts until the node's next `return` or, on the other end
@@ -133,6 +135,7 @@ impl WalkStep {
             verb,
             node,
             is_leader: false,
+            is_follower: false,
             degradation: None,
             strike: None,
             hold_ms: 0,
@@ -140,6 +143,11 @@ impl WalkStep {
             writes: 0,
             fills_log: false,
         }
+    }
+
+    /// Returns whether it does more than wait, or end an earlier step's fault.
+    pub fn is_fault(&self) -> bool {
+        self.strike.is_some() || !matches!(self.verb, Verb::Return | Verb::Watch)
     }
 
     /// Parses steps that `then` separates.
@@ -157,9 +165,10 @@ impl WalkStep {
     fn read(words: &mut Words<'_>) -> Result<WalkStep, SyntaxError> {
         let verb = Verb::read(words)?;
         let is_leader = words.take("leader");
+        let is_follower = !is_leader && words.take("follower");
         let not_one_node = words.error("one node, like n1 or `leader n1`");
         let [node] = words.nodes()[..] else { return Err(not_one_node) };
-        let mut step = WalkStep { is_leader, ..WalkStep::new(verb, node) };
+        let mut step = WalkStep { is_leader, is_follower, ..WalkStep::new(verb, node) };
         if step.verb == Verb::Degrade {
             let unsuitable =
                 words.error("a disk, packet, clock or resource fault on `it`, like `disk it full`");
@@ -213,7 +222,12 @@ impl fmt::Display for Verb {
 
 impl fmt::Display for WalkStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{} {}", self.verb, if self.is_leader { " leader" } else { "" }, self.node)?;
+        let part = match (self.is_leader, self.is_follower) {
+            (true, _) => " leader",
+            (false, true) => " follower",
+            (false, false) => "",
+        };
+        write!(f, "{}{part} {}", self.verb, self.node)?;
         if let Some(fault) = &self.degradation {
             write!(f, " {fault}")?;
         }
@@ -245,7 +259,7 @@ mod tests {
         let text = "episode walk with load=reads steps pause leader n3 wait 150% writes 20 fill \
                     then action \"a: b\" n1 after rename \"db\" on ready: power it held 30ms writes 1 \
                     then degrade leader n2 disk it full writes 3 then degrade n1 packets to it delay=5ms seed 3 \
-                    then return n3 on log \"x\": kill it then remove n2 then return n2 on send \"7/2 end\": kill peer then stop n3 then disconnect n1 then lead n2 seed 7\n";
+                    then return n3 on log \"x\": kill it then remove n2 then return n2 on send \"7/2 end\": kill peer then stop follower n3 then disconnect n1 then lead n2 seed 7\n";
         for text in [text, "episode walk steps degrade n1 limit it cpu=20% seed 7\n"] {
             assert_eq!(text.parse::<Schedule>().unwrap().to_string(), text);
         }

@@ -28,6 +28,7 @@ mod lanes;
 mod leaders;
 pub mod listing;
 pub mod live;
+pub mod log_printer;
 mod logs;
 pub mod markup;
 mod messages;

@@ -17,7 +17,7 @@ use ordeal_lab::sandbox::exec::SELF;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::LOG_BYTES_MAX;
 use ordeal_results::artifacts::{RunResult, tail, withheld};
-use ordeal_run::request::{Guidance, RunRequest, SkippedReplays};
+use ordeal_run::request::Guidance;
 
 const STDOUT: &str = "stdout.txt";
 pub const STDERR: &str = "stderr.txt";
@@ -68,12 +68,6 @@ pub fn command(subcommand: &str) -> Command {
     // All runs of one command test the same images.
     command.stdin(Stdio::null()).env(ordeal_lab::image::PULL_VARIABLE, "missing");
     command
-}
-
-/// Returns the guidance of a run that is itself a replay, and so replays nothing at speed 1.
-pub fn without_replays() -> RunRequest {
-    let guidance = Guidance { skipped_replays: SkippedReplays::All, ..Guidance::default() };
-    RunRequest { guidance: Some(guidance), ..RunRequest::default() }
 }
 
 /// Checks that `ordeal run` accepts these arguments on this machine.

@@ -1,4 +1,4 @@
-//! A run, from its settings to its verdict.
+//! Runs a failure again: to measure it, to shrink it, or to show that it is gone.
 //!
 //! [`replay`] loads a stored run. The `reproducer` runs its schedule again, in several `child` processes at once, and
 //! `sought` decides what each replay has shown.
@@ -6,14 +6,17 @@
 #![expect(missing_docs, reason = "private to the workspace")]
 
 pub mod child;
+pub mod confidence;
 pub mod crash_request;
 pub mod export;
 pub mod names;
 pub mod real_time;
+pub mod regression;
 pub mod replay;
 pub mod reproducer;
 pub mod shrink;
 pub mod sought;
+pub mod subject;
 
 use std::sync::Arc;
 

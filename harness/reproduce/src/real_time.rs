@@ -1,6 +1,6 @@
 //! Replays a failure at speed 1 after a faster run has found it, and records whether it recurred.
 //!
-//! The whole schedule would take K times as long as the run, so only the faults that `shrink` suspects are replayed.
+//! The whole schedule would take K times as long as the run, so only the faults around the failure are replayed.
 //! The record says how many those were, because a replay that passes proves nothing about the others.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use ordeal_output::interrupt::Interrupt;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_output::progress::{explain, say};
 use ordeal_plan::timing::rescale;
-use ordeal_plan::{Schedule, has_episodes, timed_families};
+use ordeal_plan::{Entry, Schedule, has_episodes, timed_families};
 use ordeal_results::artifacts::result::RunResult;
 use ordeal_results::artifacts::{RealTimeReplay, Recurrence, Summary};
 use ordeal_run::amend::add_real_time_replay;
@@ -26,7 +26,6 @@ use super::names::is_name_of;
 use super::replay::{REAL_TIME_DIR, Replay};
 use super::reproducer::Reproducer;
 use super::sought::ReplayOutcome;
-use crate::shrink::suspected_schedules;
 
 /// The user is waiting for the verdict, so no replay starts that would probably end after this time.
 const BUDGET: Duration = Duration::from_secs(60);
@@ -81,6 +80,7 @@ fn replay(
     let since = Instant::now();
     let store = summary.run_dir().path().join(REAL_TIME_DIR);
     let mut original = Replay::of(&summary.run_dir())?;
+    original.use_stored_system();
     record.candidate_faults = Some(candidate_faults(&original.schedule, original.window_ms));
     // A change of members or shards cannot simply be made again.
     let faults = &original.schedule.entries;
@@ -136,6 +136,32 @@ fn scripts(original: &Schedule, window_ms: Option<(u64, u64)>, speed: Speed) -> 
         schedule.options.time = Some(schedule.options.time.map_or(REPLAY_TIME, |time| time.min(REPLAY_TIME)));
     }
     scripts
+}
+
+/// Returns schedules with only the faults around a window, the longest first. The faults of each are moved to the start
+/// of the run, and all begin within `span_ms`.
+fn suspected_schedules(original: &Schedule, (from_ms, until_ms): (u64, u64), span_ms: u64) -> Vec<Schedule> {
+    let entries = &original.entries;
+    if entries.is_empty() {
+        return vec![original.clone()];
+    }
+    let running_at = |at_ms| entries.iter().rposition(|entry| entry.at_ms <= at_ms).unwrap_or(0);
+    let last = running_at(until_ms);
+    let first = running_at(from_ms).min(last);
+    let mut ranges = vec![first..=first, last..=last, first..=last.min(first + 2)];
+    ranges.extend([1, 3, 9, first].map(|before| first.saturating_sub(before)..=last));
+    let mut schedules = Vec::new();
+    for range in ranges {
+        let faults = &entries[range];
+        let moved: Vec<Entry> =
+            faults.iter().map(|entry| entry.moved_to(entry.at_ms - faults[0].at_ms)).collect();
+        let schedule = Schedule { options: original.options.clone(), entries: moved };
+        if schedule.entries.iter().all(|entry| entry.at_ms <= span_ms) && !schedules.contains(&schedule) {
+            schedules.push(schedule);
+        }
+    }
+    schedules.sort_by_key(|schedule| std::cmp::Reverse(schedule.entries.len()));
+    schedules
 }
 
 /// Counts the faults that began before the end of the failure's window. Without a window, any fault may be the cause.

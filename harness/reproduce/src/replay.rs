@@ -1,20 +1,27 @@
 //! Loads a stored run for its replays: its schedule, its requirements and the failure to look for.
 
+use std::path::PathBuf;
+
 use anyhow::bail;
 use ordeal_lab as lab;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::sandbox::host;
 use ordeal_lab::{Choice, LabKind, NetChoice};
 use ordeal_output::exit::Cause;
+use ordeal_output::problem::ProblemKind;
 use ordeal_plan::{FaultKind, Options, Schedule, WorkloadName, has_episodes, timed_families};
 use ordeal_results::artifacts::require::Requirement;
-use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{Diagnosis, Event, RunDir, RunState, Stall};
+use ordeal_results::artifacts::{RunDir, RunResult, RunState, Stall};
 use ordeal_results::verdict::histories::phase_ns;
-use ordeal_run::request::RunRequest;
+use ordeal_results::verdict::occurrences::lesser_anomalies;
+use ordeal_run::request::{Guidance, RunRequest, SkippedReplays};
 use ordeal_system::file::{FILE_NAME, UPGRADE_FILE_NAME};
 
+use super::names::is_name_of;
 use super::sought::{Sought, missed};
+
+/// The settings of a schedule that a replay gives as flags, as far as they apply to the faults that it has.
+const OWN_SETTINGS: [&str; 3] = ["require", "require-ops", "stop-at-violation"];
 
 /// The directory, within a run's own, of its replays at speed 1 that failed.
 pub const REAL_TIME_DIR: &str = "speed-1";
@@ -47,23 +54,30 @@ pub fn delegate(options: &Options) -> anyhow::Result<Option<u8>> {
     test.map(|(executable, name)| host::delegate(executable, name)).transpose()
 }
 
-/// A stored run that can be replayed.
-#[derive(Debug)]
+/// A failure that can be replayed.
+#[derive(Debug, Default)]
 pub struct Replay {
-    /// Its most severe failure, which a replay must show too.
+    /// The failure that a replay must show.
     pub sought: Sought,
-    /// Its schedule.
     pub schedule: Schedule,
+    /// Whether that is the run's shrunk schedule.
+    pub is_shrunk: bool,
+    /// The run's copy of its system file, if it has one.
+    pub stored_system: Option<PathBuf>,
     /// The time in which to look for the cause, in milliseconds since the clients started.
     pub window_ms: Option<(u64, u64)>,
+    /// When the suspect faults began, on the clock of the run.
+    pub suspects_ns: Vec<u64>,
+    /// Whether the failure is a cluster that stays stuck, which takes long to prove.
+    pub is_hang: bool,
     /// The speed of replays in child processes, if it is not that of the schedule.
     pub other_speed: Option<Speed>,
-    require_ops: Option<usize>,
-    require: Vec<Requirement>,
+    pub require_ops: Option<usize>,
+    pub require: Vec<Requirement>,
 }
 
 impl Replay {
-    /// Loads a stored run.
+    /// Loads a stored run, for its most severe failure.
     ///
     /// # Errors
     /// If the run has no verdict, was a scenario, has no valid schedule, or missed a count that it has not stored.
@@ -96,11 +110,8 @@ impl Replay {
         }
         let mut schedule = Schedule::load(&dir.schedule())?;
         let options = &mut schedule.options;
-        // The original file may have changed since.
+        options.run_settings.retain(|setting| !OWN_SETTINGS.contains(&setting.name.as_str()));
         let copy = std::path::absolute(dir.path().join(FILE_NAME))?;
-        if copy.exists() {
-            options.system = Some(copy.display().to_string());
-        }
         let older = copy.with_file_name(UPGRADE_FILE_NAME);
         options.upgrade_from = Some(older).filter(|it| it.exists()).or(options.upgrade_from.take());
         // The failure to look for is the one that the run had before it was declared undecided.
@@ -109,8 +120,12 @@ impl Replay {
         let code = if is_unconfirmed { Cause::Cluster.code() } else { summary.exit };
         let first = result.problems.first().filter(|problem| problem.cause.code() == code);
         let signature = first.map(|problem| problem.signature.clone());
+        let is_hang = first.is_some_and(|problem| problem.kind == ProblemKind::NotRecovered);
         let diagnosis = if is_unconfirmed { result.diagnosis.take() } else { result.diagnosed().diagnosis };
-        let window_ms = diagnosis.as_ref().and_then(|diagnosis| window_ms(dir, diagnosis));
+        let window_ms =
+            diagnosis.as_ref().and_then(|diagnosis| window_ms(dir, diagnosis.from_ns, diagnosis.until_ns));
+        let suspects_ns =
+            diagnosis.as_ref().map(|diagnosis| diagnosis.suspects_ns.clone()).unwrap_or_default();
         // Blind stalls would rarely hit the same functions again.
         if options.stall_at.is_empty() {
             options.stall_at = diagnosis.iter().flat_map(|it| &it.stalls).map(Stall::pattern).collect();
@@ -123,22 +138,80 @@ impl Replay {
         Ok(Replay {
             sought,
             schedule,
+            is_shrunk: false,
+            stored_system: Some(copy).filter(|copy| copy.exists()),
             window_ms,
+            suspects_ns,
+            is_hang,
             other_speed: None,
             require_ops: summary.require_ops,
             require,
         })
     }
 
+    /// Looks for another of the run's failures, if `name` is the signature or the id of one.
+    pub fn seek(&mut self, dir: &RunDir, name: &str) {
+        let Ok(RunState::Judged(result)) = dir.state() else { return };
+        let mut problems = result.problems.iter().cloned().chain(lesser_anomalies(&result)).enumerate();
+        let found = problems.find(|(_, it)| it.has_signature(name) || is_name_of(name, &it.signature));
+        // The diagnosis is about the first problem.
+        let Some((1.., problem)) = found else { return };
+        self.sought.code = problem.cause.code();
+        self.sought.signature = Some(problem.signature);
+        self.sought.kind = None;
+        self.is_hang = problem.kind == ProblemKind::NotRecovered;
+        self.window_ms = problem.at_ns.and_then(|at_ns| window_ms(dir, at_ns, at_ns));
+        self.suspects_ns.clear();
+    }
+
+    /// Takes the run's shrunk schedule, if that is known to show the failure.
+    pub fn use_shrunk_schedule(&mut self, dir: &RunDir) {
+        let shrunk_run = dir.shrunk_run();
+        let shows_failure = match &shrunk_run {
+            Some(result) => self.sought.assess(result).has_recurred() == Some(true),
+            // Earlier releases kept only the schedule, which is that of the most severe failure.
+            None => {
+                self.sought.kind.is_some()
+                    && dir.read_reproduction(&dir.shrunk()).is_some_and(|rate| rate.failed > 0)
+            }
+        };
+        if shows_failure && let Ok(mut schedule) = Schedule::load(&dir.shrunk()) {
+            schedule.options.upgrade_from = self.schedule.options.upgrade_from.take();
+            schedule.options.stall_at = std::mem::take(&mut self.schedule.options.stall_at);
+            self.schedule = schedule;
+            self.is_shrunk = true;
+            let missed_faults = shrunk_run.map_or(0, |result: RunResult| missed(&result.summary.faults));
+            self.sought.missed_faults = self.sought.missed_faults.map(|_| missed_faults);
+        }
+    }
+
+    /// Returns the file of the run that has the schedule.
+    pub fn file(&self, dir: &RunDir) -> PathBuf {
+        if self.is_shrunk { dir.shrunk() } else { dir.schedule() }
+    }
+
+    /// Tests the system as the run had it, whatever has become of its file.
+    pub fn use_stored_system(&mut self) {
+        if let Some(copy) = &self.stored_system {
+            self.schedule.options.system = Some(copy.display().to_string());
+        }
+    }
+
     /// Returns what a replay of a schedule needs besides that schedule.
     pub fn request(&self, schedule: &Schedule) -> RunRequest {
+        let guidance = Guidance {
+            sought: self.sought.signature.clone(),
+            skipped_replays: SkippedReplays::All,
+            ..Guidance::default()
+        };
         RunRequest {
             options: Options { speed: self.other_speed, ..Options::default() },
             // A requirement on faults that a shorter schedule lacks would be refused.
             require: self.requirements(schedule).copied().collect(),
             require_ops: self.require_ops,
             stop_at_violation: self.stops_early(schedule),
-            ..super::child::without_replays()
+            guidance: Some(guidance),
+            ..RunRequest::default()
         }
     }
 
@@ -178,25 +251,9 @@ fn fault_kinds(schedule: &Schedule) -> Vec<FaultKind> {
     }
 }
 
-/// Returns the window of a diagnosis in milliseconds since the clients started.
-pub fn window_ms(dir: &RunDir, diagnosis: &Diagnosis) -> Option<(u64, u64)> {
+/// Converts two times of a run to milliseconds since its clients started.
+fn window_ms(dir: &RunDir, from_ns: u64, until_ns: u64) -> Option<(u64, u64)> {
     let clients_ns = phase_ns(&dir.read_events().ok()?, "clients")?;
     let since = |at_ns: u64| at_ns.saturating_sub(clients_ns) / 1_000_000;
-    Some((since(diagnosis.from_ns), since(diagnosis.until_ns)))
-}
-
-/// Returns when a run's failure became visible, in milliseconds since the workload began, if it has a time.
-///
-/// # Errors
-/// If its events cannot be read.
-pub fn shown_ms(result: &RunResult) -> anyhow::Result<Option<u64>> {
-    let events = result.dir.read_events()?;
-    let clients_ns = phase_ns(&events, "clients");
-    let crashed_ns = events.iter().find_map(|event| match event {
-        Event::Crashed { at_ns, .. } => Some(*at_ns),
-        _ => None,
-    });
-    let violated_ns = result.summary.anomalies.iter().map(|anomaly| anomaly.at_ns).min();
-    let shown_ns = violated_ns.or(crashed_ns);
-    Ok(shown_ns.zip(clients_ns).map(|(shown_ns, clients_ns)| shown_ns.saturating_sub(clients_ns) / 1_000_000))
+    Some((since(from_ns), since(until_ns)))
 }

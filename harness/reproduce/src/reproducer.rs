@@ -2,6 +2,9 @@
 //!
 //! Results are returned in the order in which the replays were started. Failing replays end sooner, so taking the first
 //! to finish would overstate the rate.
+//!
+//! A replay mostly waits for timers, so a core can carry several. Unless the user has chosen their number, another one starts
+//! whenever the machine has been partly idle.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,13 +30,21 @@ const TICK: Duration = Duration::from_millis(20);
 const SAMPLE_TIME: Duration = Duration::from_millis(300);
 /// More replays of one schedule would rarely be used.
 const JOBS_MAX: usize = 8;
+const JOBS_PER_CORE_MAX: usize = 2;
+/// The idle share of a core that another replay needs.
+const IDLE_CORES_MIN: f64 = 0.5;
 
 /// The replays that are running, or have ended and were not asked for yet.
 pub struct Reproducer<'a> {
     replay: &'a Replay,
     net: NetChoice,
     store: PathBuf,
+    /// The most replays at a time.
     pub jobs: usize,
+    /// Present if their number follows the room on the machine.
+    room: Option<Room>,
+    /// Whether a replay only waits briefly for a cluster that is stuck as the original was.
+    is_screening: bool,
     /// If this is set, a replay ends with an error at that time or at an interrupt, without waiting for its verdict.
     pub abandon_at: Option<Instant>,
     /// If this is set, a replay that fails leaves its cluster up in that directory.
@@ -50,6 +61,12 @@ pub struct Attempt {
     pub took: Duration,
 }
 
+/// A sample of the machine's load that is being taken.
+struct Room {
+    ticks: Option<Ticks>,
+    since: Instant,
+}
+
 struct Job {
     schedule: Schedule,
     process: Process,
@@ -58,7 +75,7 @@ struct Job {
 }
 
 impl<'a> Reproducer<'a> {
-    /// Creates one that keeps its runs in `store`. By default it has a job for each idle core.
+    /// Creates one that keeps its runs in `store`.
     pub fn new(
         replay: &'a Replay,
         net: NetChoice,
@@ -69,12 +86,14 @@ impl<'a> Reproducer<'a> {
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
         }
-        let jobs = jobs.map_or_else(|| idle_cores().clamp(1, JOBS_MAX), usize::from);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Reproducer {
             replay,
             net,
             store,
-            jobs,
+            jobs: jobs.map_or((JOBS_PER_CORE_MAX * cores).min(JOBS_MAX), usize::from),
+            room: jobs.is_none().then(Room::new),
+            is_screening: false,
             abandon_at: None,
             keep_up: None,
             started: Vec::new(),
@@ -84,6 +103,14 @@ impl<'a> Reproducer<'a> {
 
     pub fn is_interrupted(&self) -> bool {
         self.interrupted.load(Ordering::Relaxed)
+    }
+
+    /// Chooses whether the next replays end early once they look like the original, if that is a hang.
+    pub fn set_screening(&mut self, is_screening: bool) {
+        if self.replay.is_hang && is_screening != self.is_screening {
+            self.is_screening = is_screening;
+            self.started.clear();
+        }
     }
 
     /// Makes one replay. Meanwhile the free jobs start on the `upcoming` schedules,
@@ -109,7 +136,7 @@ impl<'a> Reproducer<'a> {
                 let copies = self.started.iter().filter(|job| job.schedule == *next).count();
                 if !is_signalled
                     && copies <= wanted[..at].iter().filter(|it| **it == next).count()
-                    && (at == 0 || running < self.jobs)
+                    && (at == 0 || self.has_room(running))
                 {
                     self.started.push(self.start(next)?);
                 }
@@ -127,13 +154,27 @@ impl<'a> Reproducer<'a> {
         Ok(Attempt { outcome: self.replay.sought.assess(&result), result, took })
     }
 
+    fn has_room(&mut self, running: usize) -> bool {
+        running < self.jobs && self.room.as_mut().is_none_or(Room::take)
+    }
+
     fn start(&self, schedule: &Schedule) -> anyhow::Result<Job> {
         let dir = tempfile::tempdir()?;
         let path = dir.path().join("schedule");
         let mut command = child::command("run");
         std::fs::write(&path, schedule.to_string())?;
-        let request =
-            RunRequest { schedule: Some(path), net: Some(self.net), ..self.replay.request(schedule) };
+        let mut request = RunRequest { schedule: Some(path), ..self.replay.request(schedule) };
+        // The schedule may name a backend.
+        request.net = Some(self.net).filter(|net| *net != NetChoice::Auto);
+        if let Some(guidance) = &mut request.guidance {
+            if self.is_screening {
+                guidance.known_failures.extend(guidance.sought.clone());
+            }
+            // A cluster that stays up has had all of its faults.
+            if self.keep_up.is_some() {
+                guidance.sought = None;
+            }
+        }
         command.arg("--json").args(request.flags());
         command.args(self.keep_up.iter().map(|dir| format!("--keep-up={}", dir.display())));
         let process = Process::spawn(command, dir.path(), &self.store)?;
@@ -153,11 +194,18 @@ impl Attempt {
     }
 }
 
-/// Returns the number of cores that this process may use and that are idle now.
-fn idle_cores() -> usize {
-    let before = Ticks::read();
-    std::thread::sleep(SAMPLE_TIME);
-    let idle = before.and_then(|before| Ticks::read()?.idle_cores_since(before)).unwrap_or(1.0);
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    (1..=cores).take_while(|count| *count as f64 <= idle.round()).count()
+impl Room {
+    fn new() -> Room {
+        Room { ticks: Ticks::read(), since: Instant::now() }
+    }
+
+    /// Returns whether a complete sample shows room for one more replay, and then begins the next.
+    fn take(&mut self) -> bool {
+        if self.since.elapsed() < SAMPLE_TIME {
+            return false;
+        }
+        let before = std::mem::replace(self, Room::new());
+        let idle_cores = before.ticks.zip(self.ticks).and_then(|(before, now)| now.idle_cores_since(before));
+        idle_cores.is_some_and(|idle| idle >= IDLE_CORES_MIN)
+    }
 }

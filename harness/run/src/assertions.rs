@@ -38,7 +38,7 @@ impl<'a> AssertionWatch<'a> {
     ) -> anyhow::Result<()> {
         let (session, hub, is_over) = (&self.session, OnceLock::new(), Latch::new());
         let Some(reporting) = session.system.reporting() else { return body(&hub) };
-        let collector = Arc::clone(reporting.collect_assertions(&session.dir.nodes(), session.origin)?);
+        let collector = Arc::clone(reporting.collect_assertions(&session.nodes_dir(), session.origin)?);
         let collector = self.collector.get_or_init(|| collector);
         let result = std::thread::scope(|scope| {
             scope.spawn(|| {

@@ -1,8 +1,8 @@
 //! Lets the cluster of a failing run outlive the run, with the very processes that failed.
 //!
-//! A run's directory must be final and free of secrets when the run ends, but nodes that are up keep writing. So their
-//! files are really in another directory, which the sandbox shows in place of the run's `nodes`. Every path is thus the
-//! same as in any other run. At the end, the files are copied to the real `nodes`, and the run is concluded there.
+//! A run's directory must be final and free of secrets when the run ends, and may then be deleted. So the nodes have their
+//! files in another directory, which the sandbox also shows in place of the run's `nodes`, for whoever reads the run meanwhile.
+//! At the end, the files are copied to the real `nodes`, and the run is concluded there.
 //!
 //! The verdict usually comes after the nodes have stopped. Here the history is also checked before that, and only a cluster
 //! without a known bug is stopped. A run that passes has therefore had all the usual checks.
@@ -42,7 +42,7 @@ pub struct KeptCluster {
 /// The part of a session that keeps its cluster.
 pub(crate) struct KeepUp {
     /// Where the nodes' files really are.
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     budget: Budget,
     cluster: Mutex<Option<Cluster>>,
 }
@@ -52,7 +52,7 @@ impl KeepUp {
     pub(crate) fn begin(run: &RunDir, dir: &Path, budget: &Budget) -> anyhow::Result<KeepUp> {
         fs::create_dir_all(run.nodes()).with_context(|| format!("create {}", run.nodes().display()))?;
         bind::cover(&run.nodes(), dir)?;
-        Ok(KeepUp { dir: dir.to_owned(), budget: *budget, cluster: Mutex::default() })
+        Ok(KeepUp { dir: std::path::absolute(dir)?, budget: *budget, cluster: Mutex::default() })
     }
 
     /// Returns whether the run has found a bug by the time that its nodes would be stopped.
@@ -108,13 +108,14 @@ impl KeepUp {
     /// The nodes are not paused for this, because an election could cure them.
     fn copy_files(&self, run: &RunDir, running: Option<&Cluster>) -> anyhow::Result<()> {
         let usual_mode = run.nodes().metadata()?.permissions();
+        bind::hide_mounts(&self.dir)?;
         let copied = copy_tree(&self.dir.join("."), &run.nodes());
         fs::set_permissions(run.nodes(), usual_mode)?;
         let Some(cluster) = running else { return copied };
         // A simulated disk is in memory while it is mounted.
         for node in cluster.all_nodes() {
             if let Some(image) = cluster.disks().image(node) {
-                let data = cluster.data_dir(node);
+                let data = run.nodes().join(cluster.data_dir(node).strip_prefix(&self.dir)?);
                 fs::remove_dir_all(&data)
                     .and_then(|()| image.write(&data))
                     .with_context(|| format!("write {}", data.display()))?;

@@ -76,6 +76,7 @@ pub(crate) fn execute(
     let mut session =
         Session::create(&environment.store, spec.plan(), &workloads, system, screen, &interrupt, &stop)?;
     session.has_stalls = options.has_stalls();
+    session.sought.clone_from(&spec.guidance.sought);
     session.keep_up = cluster_dir.map(|dir| KeepUp::begin(&session.dir, dir, &checks.budget)).transpose()?;
     session.dir.write_requirements(&checks.require)?;
     let conditions = introduce(&session, spec, &*transport, &choice, &capabilities.roles);
@@ -199,6 +200,7 @@ impl Run<'_> {
             (session.interrupt.is_requested() && (!probes || !cluster.processes().crashed().is_empty()))
                 || session.check_clients().is_err()
                 || (!capabilities.recovers && session.has_problems())
+                || session.has_sought_problem()
         };
         // An operation or a command that the run waits for may need a node that has exited.
         let restart_exited = || {
@@ -231,6 +233,10 @@ impl Run<'_> {
             .supervisor()
             .waits()
             .during("the last operations to end", || load.stop(&supervise_until_over));
+        if session.has_sought_problem() {
+            healing.heal()?;
+            return stopped.and(watched).map(drop);
+        }
         // Commands may still be running, and their checker asks for progress itself.
         let needs_progress = (probes || run.spec.options.is_aimed()) && !capabilities.runs_commands;
         let has_error = stopped.is_err() || !matches!(watched, Ok(Ok(_))) || session.check_clients().is_err();
@@ -308,6 +314,7 @@ impl Run<'_> {
                 || load.failed()
                 || session.check_clients().is_err()
                 || session.has_problem(Cause::SetUp)
+                || session.has_sought_problem()
         };
         recovery::Check::begin(run, cluster, Some(clients), &give_up).sample_clients();
         JobWaits { run, cluster }.await_first(&give_up)?;
@@ -337,7 +344,7 @@ impl Run<'_> {
                 settings = Part::companion_settings(&settings);
                 recorder = Arc::new(Recorder::create_empty(&path, session.origin)?);
             }
-            let files = (recorder, &*session.dir.nodes());
+            let files = (recorder, &*session.nodes_dir());
             let setup = (&settings, &run.spec.options);
             Part::new(entry.clone(), setup, &session.system, cluster.members(), files)
         };

@@ -4,7 +4,7 @@
 //! Once a session exists, errors become problems. Whatever was recorded is always checked.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -57,6 +57,8 @@ pub struct Session<'a> {
     pub(super) has_stalls: bool,
     /// Present if a cluster that fails is to stay up.
     pub(super) keep_up: Option<KeepUp>,
+    /// The signature of a failure that ends the run.
+    pub(super) sought: Option<String>,
     problems: Mutex<Vec<Problem>>,
     checks: Mutex<Checks>,
     reported_crashes: Mutex<Vec<Crash>>,
@@ -101,6 +103,7 @@ impl<'a> Session<'a> {
             events: EventLog::create(&dir.events())?,
             has_stalls: false,
             keep_up: None,
+            sought: None,
             problems: Mutex::default(),
             checks: Mutex::new(checks),
             reported_crashes: Mutex::default(),
@@ -129,7 +132,7 @@ impl<'a> Session<'a> {
         let config = ClusterConfig {
             nodes,
             spares: Vec::from_iter(self.spare()),
-            dir: self.dir.nodes(),
+            dir: self.nodes_dir(),
             ready_timeout: self.system.capabilities().start_timeout,
             disks,
             clocks: settings.faults.contains(&FaultKind::Clocks),
@@ -278,6 +281,11 @@ impl<'a> Session<'a> {
         Ok(withheld::share(dir)?)
     }
 
+    /// Returns the directory under which the nodes know their files.
+    pub(crate) fn nodes_dir(&self) -> PathBuf {
+        self.keep_up.as_ref().map_or_else(|| self.dir.nodes(), |keep_up| keep_up.dir.clone())
+    }
+
     /// Returns the node that joins during the run, if the system admits one.
     pub fn spare(&self) -> Option<NodeId> {
         self.plan.settings.spare().filter(|_| self.system.capabilities().admits_spares)
@@ -319,10 +327,22 @@ impl<'a> Session<'a> {
         let mut problems = self.problems.locked();
         if !problems.contains(&problem) {
             self.screen.say(&named_problem(&self.names, &problem).text);
+            if self.is_sought(&problem) {
+                self.stop.set();
+            }
             problems.push(problem);
             // This only helps if the run is killed, and its verdict has the problems anyway.
             let _ = self.dir.write_problems(&problems);
         }
+    }
+
+    /// Returns whether the failure that a replay looks for has been reported, so that nothing else needs to be checked.
+    pub(crate) fn has_sought_problem(&self) -> bool {
+        self.problems.locked().iter().any(|problem| self.is_sought(problem))
+    }
+
+    fn is_sought(&self, problem: &Problem) -> bool {
+        self.sought.as_ref().is_some_and(|signature| problem.has_signature(signature))
     }
 
     /// Records something that is wrong, but no reason for the run to fail.

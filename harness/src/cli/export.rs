@@ -21,7 +21,7 @@ use ordeal_reproduce::replay::applicable;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ordeal export latest -o lost-write
-      write README.md, the script `reproduce`, the system's files, the logs and report.html
+      write README.md, the script `reproduce`, the system's files, the logs, a failed node's data and report.html
   ordeal export ordeal-runs/crash-tests/latest/failure-1 -o torn-log
       export a finding of a crash test, with its disk image
   ordeal export latest -o lost-write --include lib

@@ -1,7 +1,6 @@
 //! `ordeal logs`: the output of the nodes of a run or a Jepsen test, merged with its faults and leader changes.
 
-use std::io::{self, BufWriter, Write};
-use std::ops::RangeInclusive;
+use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use ordeal_history::{Budget, OpId};
 use ordeal_output::progress::say;
 use ordeal_plan::node_names::NodeNames;
 use ordeal_report::listing::Listing;
+use ordeal_report::log_printer::LogPrinter;
 use ordeal_report::{call_text, result_text};
 use ordeal_results::artifacts::jepsen::JepsenTest;
 use ordeal_results::artifacts::logs::LogFollower;
@@ -78,27 +78,6 @@ enum Around {
     Time(u64),
 }
 
-#[derive(serde::Serialize)]
-struct JsonLine<'a> {
-    version: u32,
-    #[serde(flatten)]
-    line: &'a LogLine,
-    /// The user's name for the node.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<String>,
-}
-
-/// Prints the lines that the flags select.
-struct Printer<'a> {
-    args: &'a LogsArgs,
-    /// All nodes if empty.
-    nodes: Vec<String>,
-    interval: Option<RangeInclusive<u64>>,
-    /// The pattern of `--grep` if it is plain text, for which a search is far faster.
-    plain: Option<&'a str>,
-    names: NodeNames,
-}
-
 /// An operation in words.
 struct Described {
     invoked_ns: u64,
@@ -133,7 +112,7 @@ fn print_run(args: &LogsArgs, run: &RunDir) -> CommandResult {
         Some(Around::Operation(id)) => operation_lines(id, find_operation(run, id).map_err(input_error)?)?,
         Some(Around::Time(_)) | None => Vec::new(),
     };
-    let printer = Printer::new(args, nodes, &added, names);
+    let printer = printer(args, nodes, &added, names);
     if let Some(shrunk) = run.shrunk_run() {
         let path = shell_word(&shrunk.summary.dir);
         say(&printable(&format!(
@@ -188,7 +167,7 @@ fn print_jepsen_test(args: &LogsArgs, test: &JepsenTest) -> CommandResult {
     for warning in &logs.warnings {
         say(&format!("warning: {}", printable(warning)));
     }
-    finish(Printer::new(args, args.node.clone(), &added, NodeNames::default()).print(logs.lines(added)))
+    finish(printer(args, args.node.clone(), &added, NodeNames::default()).print(logs.lines(added)))
 }
 
 fn finish(written: io::Result<()>) -> CommandResult {
@@ -196,55 +175,19 @@ fn finish(written: io::Result<()>) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-impl<'a> Printer<'a> {
-    /// `operation` has the lines of the operation that `--around` names.
-    fn new(args: &'a LogsArgs, nodes: Vec<String>, operation: &[LogLine], names: NodeNames) -> Self {
-        let bounds = match args.around {
-            Some(Around::Time(at_ns)) => Some((at_ns, at_ns)),
-            _ => {
-                operation.first().zip(operation.last()).and_then(|(first, last)| first.at_ns.zip(last.at_ns))
-            }
-        };
-        let half_ns = u64::try_from(args.window.as_nanos() / 2).unwrap_or(u64::MAX);
-        let interval =
-            bounds.map(|(from, until)| from.saturating_sub(half_ns)..=until.saturating_add(half_ns));
-        let plain = args.grep.as_ref().map(Regex::as_str).filter(|text| regex_lite::escape(text) == *text);
-        Printer { args, nodes, interval, plain, names }
-    }
-
-    fn print(&self, lines: impl Iterator<Item = LogLine>) -> io::Result<()> {
-        let mut out = BufWriter::new(io::stdout().lock());
-        for line in lines.filter(|line| self.is_selected(line)) {
-            if self.args.json {
-                let name = match line.node.as_deref() {
-                    Some(node) if !self.names.is_empty() => Some(self.names.label_of(node)),
-                    _ => None,
-                };
-                let json = serde_json::to_string(&JsonLine { version: 1, line: &line, name })?;
-                writeln!(out, "{}", printable(&json))?;
-            } else {
-                writeln!(out, "{line}")?;
-            }
-        }
-        out.flush()
-    }
-
-    fn is_selected(&self, line: &LogLine) -> bool {
-        line.node
-            .as_ref()
-            .is_none_or(|node| self.nodes.is_empty() || self.nodes.iter().any(|it| **it == **node))
-            && self
-                .interval
-                .as_ref()
-                .is_none_or(|interval| line.at_ns.is_some_and(|at_ns| interval.contains(&at_ns)))
-            && match (self.plain, &self.args.grep) {
-                (Some(text), _) => line.text.contains(text),
-                (None, pattern) => pattern.as_ref().is_none_or(|pattern| pattern.is_match(&line.text)),
-            }
-    }
+/// `operation` has the lines of the operation that `--around` names.
+fn printer(args: &LogsArgs, nodes: Vec<String>, operation: &[LogLine], names: NodeNames) -> LogPrinter {
+    let bounds = match args.around {
+        Some(Around::Time(at_ns)) => Some((at_ns, at_ns)),
+        _ => operation.first().zip(operation.last()).and_then(|(first, last)| first.at_ns.zip(last.at_ns)),
+    };
+    let half_ns = u64::try_from(args.window.as_nanos() / 2).unwrap_or(u64::MAX);
+    let interval_ns =
+        bounds.map(|(from, until)| from.saturating_sub(half_ns)..=until.saturating_add(half_ns));
+    LogPrinter { nodes, interval_ns, grep: args.grep.clone(), is_json: args.json, names }
 }
 
-fn follow(mut follower: LogFollower, is_running: impl Fn() -> bool, printer: &Printer<'_>) -> io::Result<()> {
+fn follow(mut follower: LogFollower, is_running: impl Fn() -> bool, printer: &LogPrinter) -> io::Result<()> {
     while is_running() {
         printer.print(follower.poll().into_iter())?;
         std::thread::sleep(POLL_INTERVAL);

@@ -19,8 +19,8 @@ mod nightly;
 mod outfile;
 mod output;
 mod own_program;
+mod regress;
 mod replay;
-mod replay_confidence;
 mod report;
 mod run;
 mod scenarios;
@@ -59,6 +59,8 @@ pub enum HarnessCommand {
     Replay(replay::ReplayArgs),
     /// Reduce a failing run to the faults that it needs
     Shrink(shrink::ShrinkArgs),
+    /// Replay known findings, and say which are present and which are gone
+    Regress(regress::RegressArgs),
     /// List the scenarios for `ordeal run --scenario`
     Catalog(catalog::CatalogArgs),
     /// List the stored runs
@@ -109,6 +111,7 @@ impl HarnessCommand {
             HarnessCommand::Maelstrom(args) => maelstrom::execute(&args),
             HarnessCommand::Replay(args) => replay::execute(&args),
             HarnessCommand::Shrink(args) => shrink::execute(&args),
+            HarnessCommand::Regress(args) => regress::execute(&args),
             HarnessCommand::Catalog(args) => catalog::execute(&args),
             HarnessCommand::List(args) => list::execute(&args),
             HarnessCommand::Show(args) => show::execute(&args),

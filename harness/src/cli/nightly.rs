@@ -246,6 +246,10 @@ impl NightlyArgs {
             chooses_speed: false,
             parameters_vary: file.as_ref().is_some_and(|file| !file.summary.vary.is_empty()),
             opt_in_faults: file.iter().flat_map(|file| file.summary.opt_in_faults.clone()).collect(),
+            workloads: match &file {
+                Some(file) if target.workload.is_none() => file.summary.workloads.clone(),
+                _ => Vec::new(),
+            },
             require_coverage: self.require_coverage,
             max_disk_bytes,
             seed: self.seed.unwrap_or((ordeal_base::rng::fresh_cluster_id() >> 32) as u32),

@@ -11,21 +11,29 @@ use ordeal_output::progress::{explain, say};
 use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunsDir};
 use ordeal_results::diagnosis::log_contrast::Contrast;
 use ordeal_run::amend::add_contrast;
+use ordeal_run::spec::FileAdapter;
 use serde::Serialize;
 
 use super::output::{print, print_json};
-use super::replay_confidence::{ABORT, Conclusion, Trial, UNTESTABLE, parse_percent};
 use super::run::check_can_keep_up;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error};
 use ordeal_local as local_cluster;
 use ordeal_local::kept::{self, KeepUpArgs};
 use ordeal_reproduce::child::most_severe;
+use ordeal_reproduce::confidence::{Conclusion, FixTest, Presence, parse_percent};
 use ordeal_reproduce::replay::Replay;
 use ordeal_reproduce::reproducer::Reproducer;
 use ordeal_reproduce::shrink::Rate;
 use ordeal_reproduce::sought::{Gap, ReplayOutcome};
+use ordeal_reproduce::subject::{Subject, SubjectArgs};
 
 const TIMES_DEFAULT: u32 = 10;
+/// `git bisect run` skips such a commit.
+const UNTESTABLE: u8 = 125;
+/// It gives up, since no other commit would fare better.
+const ABORT: u8 = 128;
+/// If all replays pass, and that had at most this chance, they have tested another build than the stored rate is about.
+const LUCK_MAX: f64 = 0.05;
 
 /// Flags of `ordeal replay`.
 #[derive(Debug, Args)]
@@ -38,7 +46,7 @@ const TIMES_DEFAULT: u32 = 10;
         replay until it fails, and leave that cluster up for `ordeal cluster exec`\n  \
     ordeal replay latest --confidence 99\n      \
         replay until it fails, or until the failure is gone with 99% confidence\n\n\
-    A replay counts if it has the same exit code among its findings and, for a violation or a crash, the same kind: \
+    It runs the shrunk schedule if there is one, and the system file as it is today. A replay counts if it has the same exit code among its findings and, for a violation or a crash, the same kind: \
     a stale read does not reproduce a lost write, nor one panic another. Replays that could have missed the failure, \
     because a fault or a check did not happen, are left out. Each replay is stored as a run, and the rate is stored for `ordeal export`.\n\n\
     Exit codes: the most severe one of all replays (see `ordeal run --help`); 3 the run is missing or has no \
@@ -54,12 +62,17 @@ pub struct ReplayArgs {
     /// Stop at the first reproduction, or when the failure is gone with this confidence, given its stored rate
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent, conflicts_with_all = ["speed", "keep_up"])]
     confidence: Option<f64>,
-    /// Replays to run at once [default: one for each idle core, up to 8]
+    /// Replays to run at once [default: as many as the idle cores allow, up to 8]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), conflicts_with = "keep_up")]
     jobs: Option<u16>,
     /// Replay at this speed. If the run was given a speed, its times are converted [default: that of the run]
     #[arg(long, value_name = "K")]
     speed: Option<Speed>,
+    /// Run the whole schedule, although it has been shrunk
+    #[arg(long)]
+    original: bool,
+    #[command(flatten)]
+    subject: SubjectArgs,
     /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     net: NetChoice,
@@ -114,6 +127,15 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
 fn replay(args: &ReplayArgs) -> CommandResult {
     let store = RunsDir::at(&args.store.store);
     let (run, mut original) = load(&store, &args.run, args.net)?;
+    if !args.original {
+        original.use_shrunk_schedule(&run);
+    }
+    if original.is_shrunk
+        && let Some(reduction) = run.reduction()
+    {
+        say(&format!("replaying the schedule that was {reduction}; --original runs the whole"));
+    }
+    let subject = choose_subject(&args.subject, &mut original)?;
     original.other_speed = args.speed.filter(|speed| *speed != original.schedule.options.speed());
     for pattern in &original.schedule.options.stall_at {
         say(&format!("stalls are aimed at {}", printable(pattern)));
@@ -130,10 +152,16 @@ fn replay(args: &ReplayArgs) -> CommandResult {
         Reproducer::new(&original, args.net, args.store.store.clone(), jobs).map_err(set_up_error)?;
     reproducer.keep_up.clone_from(&cluster_dir);
     let (mut measured, mut results, mut fatal_error) = (Reproduction::default(), Vec::new(), None);
-    let earlier = run.read_reproduction(&run.schedule()).unwrap_or_default();
-    let mut trial =
-        args.confidence.map(|it| Trial::new(Rate { failed: earlier.failed, runs: earlier.replays }, it));
-    let planned = args.times.or(trial.as_ref().map(Trial::needed)).unwrap_or(TIMES_DEFAULT);
+    let file = original.file(&run);
+    let earlier = run.read_reproduction(&file).unwrap_or_default();
+    let earlier = Rate { failed: earlier.failed, runs: earlier.replays };
+    let mut trial = args.confidence.map(|percent| FixTest::new(earlier, percent));
+    if trial.is_some() && earlier.runs == 0 {
+        say(
+            "hint: the run's failure rate is unknown, so this takes many replays; `ordeal shrink` measures it on a build that fails",
+        );
+    }
+    let planned = args.times.or(trial.as_ref().map(FixTest::needed)).unwrap_or(TIMES_DEFAULT);
     let mut contrast = Contrast::of_failure(&run);
     // A trial makes up for replays that say nothing.
     for number in 1..=args.times.unwrap_or(if trial.is_some() { u32::MAX } else { planned }) {
@@ -168,14 +196,14 @@ fn replay(args: &ReplayArgs) -> CommandResult {
             }
             local_cluster::down(dir).map_err(set_up_error)?;
         }
-        if is_finished || reproducer.is_interrupted() || trial.as_ref().is_some_and(Trial::is_over) {
+        if is_finished || reproducer.is_interrupted() || trial.as_ref().is_some_and(FixTest::is_over) {
             break;
         }
     }
     let is_interrupted = reproducer.is_interrupted();
     drop(reproducer);
     // A trial is meant for another build, whose logs differ for other reasons.
-    if trial.is_none() {
+    if trial.is_none() && !subject.is_changed {
         add_contrast(&run, &contrast);
     }
     // Keep `latest` pointing at the original run, which the user may shrink or show next.
@@ -183,8 +211,10 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     // The stored rate is that of the schedule as it is written, on a build that has the failure. Replays that end at
     // their first failure would overstate it.
     let is_biased = original.other_speed.is_some() || trial.is_some() || cluster_dir.is_some();
-    let stored = if is_biased { Reproduction::default() } else { measured };
-    if let Err(error) = linked.and_then(|()| run.add_reproduction(&run.schedule(), stored)) {
+    let is_fixed =
+        measured.failed == 0 && earlier.failed > 0 && earlier.chance_of_passes(measured.replays) <= LUCK_MAX;
+    let stored = if is_biased || is_fixed || subject.is_changed { Reproduction::default() } else { measured };
+    if let Err(error) = linked.and_then(|()| run.add_reproduction(&file, stored)) {
         say(&format!("warning: {error}"));
     }
     let stopped_by =
@@ -198,11 +228,12 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     let rate = Rate { failed: measured.failed, runs: measured.replays };
     let mut codes = Vec::from_iter(results.iter().map(|result| result.summary.exit));
     codes.extend(stopped_by.map(Cause::code).filter(|code| !is_interrupted || !codes.contains(code)));
-    let (exit, conclusion) = match trial.as_ref().map(Trial::conclude).filter(|_| !is_interrupted) {
-        Some((exit, _, sentence)) if !args.json => {
-            return print(&format!("{}: {} is {sentence}\n", run.name(), original.failure()), exit);
+    let (exit, conclusion) = match trial.as_ref().map(FixTest::conclude).filter(|_| !is_interrupted) {
+        Some(Conclusion { verdict, reason, .. }) if !args.json => {
+            let line = format!("{}: {} is {verdict}: {reason}\n", run.name(), original.failure());
+            return print(&line, bisect_code(verdict));
         }
-        Some((exit, conclusion, _)) => (exit, Some(conclusion)),
+        Some(conclusion) => (bisect_code(conclusion.verdict), Some(conclusion)),
         None if trial.is_some() => (Cause::Interrupted.code(), None),
         None => (most_severe(&codes), None),
     };
@@ -238,6 +269,29 @@ pub(super) fn load(store: &RunsDir, name: &str, net: NetChoice) -> Result<(RunDi
     if !run.is_routed() {
         lab::choose(net).map_err(set_up_error)?;
     }
-    let replay = Replay::of(&run).map_err(input_error)?;
+    let mut replay = Replay::of(&run).map_err(input_error)?;
+    // A night's id stands for one of the run's failures.
+    replay.seek(&run, name);
     Ok((run, replay))
+}
+
+/// Points a replay at its system, and prints how that differs from the run's.
+pub(super) fn choose_subject(args: &SubjectArgs, replay: &mut Replay) -> Result<Subject, Failure> {
+    let subject = args.apply(replay).map_err(|error| match FileAdapter::failure(error) {
+        // The file of another commit may well load.
+        Failure { cause: Cause::BadInput, error } => set_up_error(error),
+        failure => failure,
+    })?;
+    for note in &subject.notes {
+        say(&printable(&format!("note: {note}")));
+    }
+    Ok(subject)
+}
+
+fn bisect_code(verdict: Presence) -> u8 {
+    match verdict {
+        Presence::Gone => 0,
+        Presence::Present => 1,
+        Presence::Unknown => UNTESTABLE,
+    }
 }

@@ -10,23 +10,23 @@ use ordeal_history::display::{counted, shell_word};
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::{explain, say};
 use ordeal_plan::timing::repeated;
-use ordeal_plan::{Options, Schedule, fault_count, has_episodes, seconds, timed_families};
+use ordeal_plan::{Options, Schedule, fault_count, seconds};
 use ordeal_results::artifacts::require::Requirement;
-use ordeal_results::artifacts::result::RunResult;
-use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunState, RunsDir};
+use ordeal_results::artifacts::{LATEST, Reproduction, RunDir, RunsDir, StoreError};
 use ordeal_results::diagnosis::log_contrast::Contrast;
 use ordeal_run::amend::add_contrast;
 use ordeal_system::ExternalSystem;
 
 use super::output::print;
 use super::{CommandResult, StoreArgs, input_error, set_up_error};
-use ordeal_reproduce::replay::{Replay, shown_ms, window_ms};
+use ordeal_reproduce::replay::Replay;
 use ordeal_reproduce::reproducer::{Attempt, Reproducer};
-use ordeal_reproduce::shrink::conditions::{self, Candidate, UsualParameters};
 use ordeal_reproduce::shrink::{
-    FailingRuns, Oracle, OtherFailures, Rate, ShrinkRequest, Shrunk, Trial, shrink,
+    FailingRuns, Oracle, OtherFailures, Play, Purpose, ShrinkRequest, Timeline, Trial, UsualParameters,
+    shrink,
 };
 use ordeal_reproduce::sought::{Gap, ReplayOutcome};
+use ordeal_reproduce::subject::SubjectArgs;
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]
@@ -35,7 +35,7 @@ use ordeal_reproduce::sought::{Gap, ReplayOutcome};
         remove everything from its schedule that the failure does not need\n  \
     ordeal shrink 2026-11-22T07-00-12-seed42 --budget 1h\n      \
         allow more time, for a smaller schedule and more evidence\n\n\
-        It starts with the faults just before the failure, and repeats them on one cluster. The best schedule so \
+        It tries the suspects alone first, and adds earlier faults until the failure recurs. The best schedule so \
         far is always in the file `shrunk` in the run's directory, even after Ctrl-C. Run \
         it with `ordeal run --schedule`. A failing run of it is in `shrunk-run`, which `show`, `report` and `export` \
         then describe. `ordeal replay --help` explains what counts as the same failure.\n\n\
@@ -53,8 +53,9 @@ pub struct ShrinkArgs {
 
 /// The attempts to inject all faults of a schedule. After the last one, the schedule counts as passing.
 const TRIES: u32 = 3;
-/// The conditions that a run has drawn get one part in this many of the budget.
-const CONDITIONS_DIVISOR: u32 = 4;
+/// The time that is kept for the proof of a hang, and the share of the budget that this may take.
+const HANG_PROOF_TIME: Duration = Duration::from_secs(75);
+const RESERVE_DIVISOR: u32 = 2;
 /// The lines of the best schedule that the progress shows.
 const LINES_SHOWN: usize = 5;
 
@@ -68,11 +69,13 @@ struct Replayer<'a> {
     stored: &'a Options,
     failing: FailingRuns<'a>,
     others: OtherFailures,
-    upcoming: Option<Vec<Schedule>>,
-    /// The replays of each schedule, by its text.
-    measured: BTreeMap<String, Reproduction>,
+    /// The best schedule so far.
+    best: Option<Schedule>,
+    /// The replays of each schedule that the run's record does not have yet, by its text.
+    unrecorded: BTreeMap<String, Reproduction>,
+    budget: Duration,
     until: Instant,
-    /// The time before that which is kept for the conditions, once a replay has failed.
+    /// The time before that which is kept for measuring the best schedule.
     reserved: Duration,
     replay_count: u32,
     contrast: Contrast,
@@ -97,33 +100,20 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
             ordeal_report::repeat::command(run.path())
         )));
     }
-    // A change of members or shards cannot simply be made again.
-    let faults = &original.schedule.entries;
-    if !has_episodes(faults)
-        && timed_families(faults).iter().any(|kind| kind.is_change() || kind.is_of_groups())
-    {
-        original.window_ms = None;
+    if let Some(signature) = &request.signature {
+        original.seek(&run, signature);
     }
-    if let Some(signature) = &request.signature
-        && let Ok(RunState::Judged(result)) = run.state()
-        && !result.problems.first().is_some_and(|first| first.has_signature(signature))
-    {
-        // The diagnosis is about the first problem. One that is not listed is a lesser anomaly of the history.
-        let problem = result.problems.iter().find(|problem| problem.has_signature(signature));
-        original.sought.code = problem.map_or(Cause::NotLinearizable, |problem| problem.cause).code();
-        original.sought.signature = Some(signature.clone());
-        original.sought.kind = None;
-        original.window_ms = None;
-    }
-    original.schedule.options.repeat = original.window_ms.map(|_| true);
+    let subject = SubjectArgs { stored: request.stored, ..SubjectArgs::default() };
+    super::replay::choose_subject(&subject, &mut original)?;
     let stored = run.read_options().map_err(input_error)?;
     let replays = run.path().join("replays");
     let reproducer =
         Reproducer::new(&original, request.net, replays.clone(), request.jobs).map_err(set_up_error)?;
-    say(&format!("looking for {} with {} replays at a time", original.failure(), reproducer.jobs));
-    // The run's copy of the system file has the drawn values, so only the file itself knows the usual ones.
-    let usual = usual_parameters(&stored);
-    let (upcoming, measured, fatal_error) = Default::default();
+    say(&format!(
+        "looking for {} with up to {} at a time",
+        original.failure(),
+        counted(reproducer.jobs, "replay")
+    ));
     let mut replayer = Replayer {
         original: &original,
         reproducer,
@@ -131,46 +121,42 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         stored: &stored,
         failing: FailingRuns::new(&run),
         others: OtherFailures::new(&run),
-        upcoming,
-        measured,
+        best: None,
+        unrecorded: BTreeMap::new(),
+        budget: request.budget,
         until,
-        reserved: if conditions::simpler(&original.schedule, &usual).is_empty() {
-            Duration::ZERO
-        } else {
-            request.budget / CONDITIONS_DIVISOR
-        },
+        reserved: Duration::ZERO,
         replay_count: 0,
         contrast: Contrast::of_failure(&run),
-        fatal_error,
+        fatal_error: None,
     };
-    let mut shrunk = shrink(&original.schedule, &mut replayer);
-    if let Some(shrunk) = &mut shrunk {
-        replayer.reduce_conditions(shrunk, &usual);
-    }
-    let Replayer { reproducer, mut failing, measured, replay_count, contrast, fatal_error, .. } = replayer;
+    // The run's copy of the system file has the drawn values, so only the file itself knows the usual ones.
+    let usual = usual_parameters(&stored);
+    let shrunk = shrink(&original.schedule, Timeline::of_run(&run, &original), &usual, &mut replayer);
+    let Replayer { reproducer, replay_count, contrast, fatal_error, .. } = replayer;
     let interrupted = reproducer.is_interrupted().then_some(Cause::Interrupted.code());
     drop(reproducer);
-    let stored_best = shrunk.as_ref().map(|shrunk| {
-        let measured = measured.get(&shrunk.schedule.to_string()).copied().unwrap_or_default();
-        run.write_shrunk(&with_original_paths(&shrunk.schedule, &stored), &shrunk.to_string())?;
-        failing.set_best(&shrunk.schedule)?;
-        run.add_reproduction(&run.shrunk(), measured).map(|()| measured)
-    });
     // A failure to remove them only wastes space.
     let _ = std::fs::remove_dir_all(&replays);
     add_contrast(&run, &contrast);
     if let Some(error) = fatal_error.filter(|_| interrupted.is_none()) {
         return Err(set_up_error(error));
     }
-    let (Some(shrunk), Some(measured)) = (shrunk, stored_best.transpose().map_err(set_up_error)?) else {
+    let Some(shrunk) = shrunk else {
         let text = format!("none of {replay_count} replays reproduced {}\n", original.failure());
         return print(&text, interrupted.unwrap_or(Cause::Undecided.code()));
     };
-    say("`ordeal show`, `report` and `export` now describe the shrunk run");
     let schedule = with_original_paths(&shrunk.schedule, &stored);
+    run.write_shrunk(&schedule, &shrunk.to_string()).map_err(set_up_error)?;
     let command = command(&run.shrunk().display().to_string(), original.requirements(&shrunk.schedule));
     let schedule = run.names().annotate(&schedule.to_string());
-    let per_minute = measured.per_minute();
+    if shrunk.rate.failed == 0 {
+        say("hint: a longer --budget leaves the time to wait for the cluster in full");
+        let text = format!("{schedule}\n`{command}` runs it\n{shrunk}\n");
+        return print(&text, interrupted.unwrap_or(Cause::Undecided.code()));
+    }
+    say("`ordeal replay`, `show`, `report` and `export` now use the shrunk schedule");
+    let per_minute = run.read_reproduction(&run.shrunk()).unwrap_or_default().per_minute();
     let text =
         format!("{schedule}\n`{command}` runs it, and fails {per_minute:.1} times a minute\n{shrunk}\n");
     print(&text, interrupted.unwrap_or(0))
@@ -213,135 +199,100 @@ fn usual_parameters(options: &Options) -> UsualParameters {
 }
 
 impl Replayer<'_> {
-    /// Drops the drawn conditions that the reduced schedule does not need.
-    fn reduce_conditions(&mut self, shrunk: &mut Shrunk, usual: &UsualParameters) {
-        self.reserved = Duration::ZERO;
-        let reduced =
-            conditions::reduce(&shrunk.schedule, usual, shrunk.rate, |candidate| self.measure(candidate));
-        if let Some((schedule, rate)) = reduced {
-            shrunk.schedule = schedule;
-            shrunk.rate = rate;
-        }
-        shrunk.runs = self.replay_count;
-    }
-
-    /// Returns how often a candidate fails, or `None` if the budget is used up.
-    fn measure(&mut self, Candidate { change, schedule }: &Candidate) -> Option<Rate> {
-        let mut rate = Rate::default();
-        for _ in 0..conditions::REPLAYS {
-            if !self.has_time_for(schedule) {
-                return None;
-            }
-            if rate.runs == 0 {
-                say(&printable(&format!("trying {change}")));
-            }
-            match self.run_one(schedule) {
-                Ok(trial) => rate.note(trial?.failed),
-                // A run refuses, for example, a cluster without a node that a fault names.
-                Err(error) => {
-                    say(&printable(&format!("that cannot run: {}", error.root_cause())));
-                    return Some(Rate::default());
-                }
-            }
-        }
-        Some(rate)
-    }
-
     /// The first replay runs whatever the budget, and no other starts that would end after it.
-    fn has_time_for(&self, schedule: &Schedule) -> bool {
+    fn has_time_for(&self, schedule: &Schedule, purpose: Purpose) -> bool {
         let needed = schedule.options.time.unwrap_or_default();
-        let reserved = if self.failing.is_empty() { Duration::ZERO } else { self.reserved };
+        let reserved = if purpose == Purpose::Search { self.reserved } else { Duration::ZERO };
         let fits = self.replay_count == 0 || Instant::now() + needed + reserved < self.until;
-        fits && !self.reproducer.is_interrupted()
+        fits && !self.reproducer.is_interrupted() && self.fatal_error.is_none()
     }
 
     /// Runs a schedule, retrying if its faults could not be injected: such a replay is inconclusive.
-    fn run_with_retries(&mut self, schedule: &Schedule) -> anyhow::Result<Attempt> {
-        // A sequential test usually needs the same schedule again.
-        let mut upcoming =
-            self.upcoming.take().unwrap_or_else(|| vec![schedule.clone(); self.reproducer.jobs]);
-        upcoming.truncate(self.reproducer.jobs);
+    fn run_with_retries(&mut self, schedule: &Schedule, upcoming: &[Schedule]) -> anyhow::Result<Attempt> {
         for _ in 1..TRIES {
-            let attempt = self.reproducer.run_replay(schedule, &upcoming)?;
+            let attempt = self.reproducer.run_replay(schedule, upcoming)?;
             if attempt.outcome != ReplayOutcome::Inconclusive(Gap::Faults) {
                 return Ok(attempt);
             }
             // This includes the nodes' data. A failure to remove it only wastes space.
             let _ = std::fs::remove_dir_all(attempt.result.dir.path());
         }
-        self.reproducer.run_replay(schedule, &upcoming)
+        self.reproducer.run_replay(schedule, upcoming)
     }
 
-    fn run_one(&mut self, schedule: &Schedule) -> anyhow::Result<Option<Trial>> {
-        let Attempt { result, outcome, took } = self.run_with_retries(schedule)?;
+    /// Records a replay that has ended. Returns `None` if it was interrupted.
+    fn note(
+        &mut self,
+        play: &Play<'_>,
+        Attempt { result, outcome, took }: Attempt,
+    ) -> Result<Option<Trial>, StoreError> {
         self.others.note(&result);
         if outcome == ReplayOutcome::Inconclusive(Gap::Interrupted) {
             return Ok(None);
         }
         self.replay_count += 1;
-        let RunResult { dir, summary, diagnosis, .. } = &result;
-        let failed = outcome == ReplayOutcome::Recurred;
-        let is_overshadowed = !self.original.sought.leads(&result);
-        self.contrast.add_replay(&result, failed);
-        // The final reads may be the first to miss a write, long after the fault that lost it.
-        let window =
-            diagnosis.as_ref().and_then(|it| window_ms(dir, it)).filter(|_| has_episodes(&schedule.entries));
-        let at_ms = match window {
-            // The times are those of the most serious problem.
-            _ if !failed || (is_overshadowed && result.distinct_problems().len() > 1) => None,
-            Some((from_ms, until_ms)) => Some(if until_ms < summary.clients_ms { until_ms } else { from_ms }),
-            None => shown_ms(&result)?,
+        let was_screened = result.coverage.as_ref().is_some_and(|coverage| coverage.known_failure.is_some());
+        let (trial, end) = match result.diagnosis.as_ref().and_then(|it| it.kinds.first()) {
+            _ if outcome == ReplayOutcome::Recurred => (Trial::Failed, "failed".to_owned()),
+            _ if was_screened => (Trial::SeemsFailed, "seems stuck".to_owned()),
+            Some(kind) => (Trial::Passed, format!("failed in another way ({kind})")),
+            None => (Trial::Passed, "did not fail".to_owned()),
         };
-        let measured = self.measured.entry(schedule.to_string()).or_default();
-        measured.note(failed, millis(took));
-        let end = match diagnosis.as_ref().and_then(|it| it.kinds.first()) {
-            _ if failed => "failed".to_owned(),
-            Some(kind) => format!("failed in another way ({})", printable(kind)),
-            None => "did not fail".to_owned(),
-        };
-        let (so_far, left) = (*measured, self.until.saturating_duration_since(Instant::now()).as_secs());
-        let (number, what) = (self.replay_count, self.describe(schedule));
-        say(&format!(
-            "replay {number}: {what}: {end}, {} of {} so far; {left} s left",
-            so_far.failed, so_far.replays
-        ));
-        if failed {
-            self.failing.add(schedule, &result, is_overshadowed)?;
+        let left = self.until.saturating_duration_since(Instant::now()).as_secs();
+        say(&printable(&format!(
+            "replay {}: {}: {end}; {left} s left",
+            self.replay_count,
+            describe_play(play)
+        )));
+        if trial != Trial::SeemsFailed {
+            let failed = trial == Trial::Failed;
+            self.contrast.add_replay(&result, failed);
+            self.unrecorded.entry(play.schedule.to_string()).or_default().note(failed, millis(took));
+        }
+        match trial {
+            Trial::Failed => self.reserved = took,
+            Trial::SeemsFailed => self.reserved = took + HANG_PROOF_TIME,
+            Trial::Passed => {}
+        }
+        self.reserved = self.reserved.min(self.budget / RESERVE_DIVISOR);
+        if trial == Trial::Failed {
+            self.failing.add(play.schedule, &result, !self.original.sought.leads(&result))?;
         } else {
             // A failure to remove it only wastes space.
-            let _ = std::fs::remove_dir_all(dir.path());
+            let _ = std::fs::remove_dir_all(result.dir.path());
         }
-        Ok(Some(Trial { failed, at_ms }))
+        self.record_rate()?;
+        Ok(Some(trial))
     }
 
-    /// Describes a schedule: `2 episodes, 3 rounds in 24.000 s`.
-    fn describe(&self, schedule: &Schedule) -> String {
-        let (count, time_ms) = (schedule.entries.len(), schedule.options.settings().time_ms);
-        let noun = if has_episodes(&schedule.entries) { "episode" } else { "fault" };
-        let rounds = repeated(&schedule.entries, time_ms).len() / count.max(1);
-        let rounds = if schedule.options.repeat.is_some() && rounds > 1 {
-            format!(", {rounds} rounds")
-        } else {
-            String::new()
-        };
-        let load = |schedule: &Schedule| schedule.options.clients.zip(schedule.options.keys);
-        let load = load(schedule).filter(|own| Some(*own) != load(&self.original.schedule));
-        let load =
-            load.map(|(clients, keys)| format!(" (clients: {clients}, keys: {keys})")).unwrap_or_default();
-        let steps = match fault_count(&schedule.entries) {
-            faults if faults > count => format!(" of {faults} steps"),
-            _ => String::new(),
-        };
-        format!("{}{steps}{rounds} in {}{load}", counted(count, noun), seconds(time_ms))
+    /// Stores the new replays of the best schedule, so that a shrink that is killed leaves its rate too.
+    fn record_rate(&mut self) -> Result<(), StoreError> {
+        match self.best.as_ref().and_then(|best| self.unrecorded.remove(&best.to_string())) {
+            Some(replays) => self.run.add_reproduction(&self.run.shrunk(), replays),
+            None => Ok(()),
+        }
     }
 }
 
 impl Oracle for Replayer<'_> {
-    fn play(&mut self, schedule: &Schedule) -> Option<Trial> {
-        if !self.has_time_for(schedule) {
+    fn play(&mut self, mut play: Play<'_>) -> Option<Trial> {
+        if !self.has_time_for(play.schedule, play.purpose) {
             return None;
         }
-        self.run_one(schedule).unwrap_or_else(|error| {
+        self.reproducer.set_screening(play.purpose == Purpose::Search);
+        self.reproducer.abandon_at = (self.replay_count > 0).then_some(self.until);
+        play.upcoming.retain(|next| self.replay_count == 0 || self.has_time_for(next, play.purpose));
+        let noted = match self.run_with_retries(play.schedule, &play.upcoming) {
+            Ok(attempt) => self.note(&play, attempt).map_err(anyhow::Error::from),
+            Err(error) if self.replay_count == 0 => Err(error),
+            Err(_) if Instant::now() >= self.until || self.reproducer.is_interrupted() => Ok(None),
+            // A run refuses, for example, a cluster without a node that a trigger names.
+            Err(error) => {
+                say(&printable(&format!("{} cannot run: {}", describe_play(&play), error.root_cause())));
+                Ok(Some(Trial::Passed))
+            }
+        };
+        noted.unwrap_or_else(|error| {
             self.fatal_error = Some(error);
             None
         })
@@ -350,24 +301,37 @@ impl Oracle for Replayer<'_> {
     fn keep(&mut self, best: &Schedule) {
         let before = fault_count(&self.original.schedule.entries);
         let remark = format!("{} of {before} faults so far", fault_count(&best.entries));
+        self.best = Some(best.clone());
         let written = self.run.write_shrunk(&with_original_paths(best, self.stored), &remark);
-        if let Err(error) = written.and_then(|()| self.failing.set_best(best)) {
+        if let Err(error) =
+            written.and_then(|()| self.failing.set_best(best)).and_then(|()| self.record_rate())
+        {
             say(&explain(&error.into()));
         }
-        say(&format!("best so far: {}", self.describe(best)));
+        say(&format!("best so far: {}", describe(best)));
         let names = self.run.names();
         for planned in best.entries.iter().take(LINES_SHOWN) {
             say(&printable(names.annotate(&format!("  {planned}")).trim_end()));
         }
     }
+}
 
-    fn expect(&mut self, upcoming: Vec<Schedule>) {
-        self.upcoming = Some(upcoming);
+fn describe_play(play: &Play<'_>) -> String {
+    match &play.changes[..] {
+        [] => describe(play.schedule),
+        changes => format!("{}, trying {}", describe(play.schedule), changes.join(", ")),
     }
+}
 
-    fn window_ms(&self) -> Option<(u64, u64)> {
-        self.original.window_ms
+/// Describes a schedule: `2 faults, 3 rounds in 24.000 s`.
+fn describe(schedule: &Schedule) -> String {
+    let time_ms = schedule.options.settings().time_ms;
+    let mut text = counted(fault_count(&schedule.entries), "fault");
+    if schedule.options.repeat == Some(true) {
+        let rounds = repeated(&schedule.entries, time_ms).len() / schedule.entries.len().max(1);
+        text += &format!(", {rounds} rounds");
     }
+    format!("{text} in {}", seconds(time_ms))
 }
 
 #[cfg(test)]

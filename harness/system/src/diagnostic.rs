@@ -1,7 +1,6 @@
 //! A query of a node's state at the end of a run, such as its list of members.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use ordeal_base::text::end;
 use ordeal_client::wire::NodeId;
@@ -29,8 +28,6 @@ pub struct NodeAccess {
     pub node: NodeId,
     /// Absent until the node has started for the first time.
     pub address: Option<SocketAddr>,
-    /// Its network namespace, if it has one.
-    pub namespace: Option<PathBuf>,
 }
 
 impl Diagnostic {

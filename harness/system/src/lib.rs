@@ -356,11 +356,24 @@ impl Administrator for ordeal_client::Client {
 /// The cluster's admin API. Each method requests a state and is idempotent. After an error, the change may
 /// still take effect.
 pub trait ClusterAdmin: Send + Sync {
+    /// Returns whether it has requests that add and remove nodes.
+    fn changes_members(&self) -> bool {
+        true
+    }
+
     /// Makes a node a voter of a group.
     ///
     /// # Errors
     /// If it is not a voter by the deadline.
     fn add(&self, contact: &Contact, group: u32, node: NodeId, address: &str) -> Result<(), String>;
+
+    /// Waits until a node that has started with new files is a member, if it has to ask for that itself.
+    ///
+    /// # Errors
+    /// If it is not a member by the deadline.
+    fn await_member(&self, _contact: &Contact, _node: NodeId) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Removes a node from a group.
     ///

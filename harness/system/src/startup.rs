@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::Speed;
@@ -20,8 +20,8 @@ pub trait Provisioning: Sync {
     /// Returns the speed of those processes.
     fn speed(&self) -> Speed;
 
-    /// Binds the system to the cluster in `dir`, given any node's place.
-    fn attach(&self, place: &Place, dir: &Path) -> anyhow::Result<()>;
+    /// Binds the system to a node of the cluster in `dir`, and to that node's network namespace.
+    fn attach(&self, place: &Place, dir: &Path, namespace: Option<PathBuf>) -> anyhow::Result<()>;
 
     /// Returns the place of a node or a job in that cluster, as at its first start.
     fn place_of(&self, node: NodeId) -> anyhow::Result<Place>;

@@ -77,7 +77,7 @@ fn a_detached_cluster_is_found_without_endpoints_and_keeps_its_data() {
     cluster.run(&["cluster", "up", "--detach"]).exits(13).reports_error("already");
 
     let logs = cluster.run(&["cluster", "logs"]).exits(0).stdout;
-    assert!(["cluster | ", "n1 | ", "n3 | "].iter().all(|prefix| logs.contains(prefix)), "{logs}");
+    assert!(["  cluster  ", "  n1  ", "  n3  "].iter().all(|source| logs.contains(source)), "{logs}");
     assert_eq!(cluster.run(&["cluster", "logs", "n2", "--tail", "2"]).exits(0).stdout.lines().count(), 2);
     cluster.run(&["cluster", "logs", "n7"]).exits(13).reports_error("n7");
 

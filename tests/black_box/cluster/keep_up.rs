@@ -73,6 +73,8 @@ fn the_processes_that_failed_stay_up_until_down() {
     fixture.assert_nothing_is_left();
 
     assert_eq!(example.json(&format!("replay {keep_up}"), 10)["replays"], 1);
+    std::fs::remove_dir_all(example.path("ordeal-runs")).expect("any finished run can be deleted");
+    example.run(&format!("cluster restart n1 {dir}")).exits(0);
     example.run(&format!("cluster exec n1 {dir} -- test -s pid")).exits(0);
     example.run(&format!("cluster down {dir}")).exits(0);
     fixture.assert_nothing_is_left();

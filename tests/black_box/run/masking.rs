@@ -180,7 +180,8 @@ fn no_secret_of_a_compose_file_reaches_a_night_or_an_export() {
                  --fail-fast --set GIVEN_PASSWORD=Gi2-planted-set --junit junit.xml";
     run(&project, "owner", night).exits(10);
     project.shell("cp -a $(ls -d ordeal-nightly/failures/* | head -1) failure; rm .env");
-    run(&project, "owner", "ordeal replay failure --times 1 --json").exits(10).stdout_has(r#""same":1"#);
+    let replayed = run(&project, "owner", "ordeal replay failure --times 1 --json").exits(10);
+    replayed.stdout_has(r#""same":1"#).stderr_has("lacks variables that the run had");
     run(&project, "owner", "ordeal export failure -o bug").exits(0).stderr_has("system/two.txt was left out");
     assert_no_secret_in(&project, "ordeal-nightly junit.xml ordeal-runs failure bug");
 }

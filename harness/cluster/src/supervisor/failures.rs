@@ -8,8 +8,8 @@ use anyhow::Context;
 use ordeal_base::threads::Lock;
 use ordeal_client::wire::NodeId;
 
-use super::Supervisor;
 use super::policy::{Event, Policy, Repair};
+use super::{Standing, Supervisor};
 use crate::liveness::Liveness;
 use crate::process::ExitAllowance;
 use crate::{Action, roles_of};
@@ -55,8 +55,21 @@ impl Supervisor {
         self.processes.known(node).extend_attribution();
     }
 
+    /// Returns the nodes whose removal has been requested, and that have not joined again.
+    pub fn retired(&self) -> Vec<NodeId> {
+        self.starts.all().into_keys().filter(|&node| self.standing(node) != Standing::Member).collect()
+    }
+
+    pub(crate) fn standing(&self, node: NodeId) -> Standing {
+        self.starts.find(node).map_or(Standing::Member, |start| *start.standing.locked())
+    }
+
+    pub(crate) fn set_standing(&self, node: NodeId, standing: Standing) {
+        *self.starts.known(node).standing.locked() = standing;
+    }
+
     /// Allows a node to exit because it is about to be removed from the cluster.
-    pub fn retire(&self, node: NodeId) {
+    pub(crate) fn retire(&self, node: NodeId) {
         self.processes.known(node).allow_exit(ExitAllowance::Discarded);
     }
 
@@ -89,7 +102,7 @@ impl Supervisor {
     /// Returns the nodes that must work while no fault is active.
     pub fn expected_nodes(&self) -> Vec<NodeId> {
         let mut nodes = self.processes.nodes();
-        nodes.retain(|&node| self.ask(node, Policy::is_expected));
+        nodes.retain(|&node| self.standing(node) == Standing::Member && self.ask(node, Policy::is_expected));
         nodes
     }
 

@@ -100,8 +100,18 @@ struct Booted {
     outcome: BootOutcome,
 }
 
+/// Whether a node belongs to a cluster whose members are replaced with new files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    Member,
+    /// Its removal has been requested, and may have happened.
+    Leaving,
+    Removed,
+}
+
 /// The state of one node's starts.
 struct Start {
+    standing: Mutex<Standing>,
     /// Whether its init steps have succeeded.
     is_initialized: Mutex<bool>,
     policy: Mutex<Policy>,
@@ -250,7 +260,7 @@ impl Supervisor {
     }
 
     /// Starts a node that has been added again, with new files. Returns the evidence.
-    pub fn rejoin(&self, node: NodeId) -> anyhow::Result<String> {
+    pub(crate) fn rejoin(&self, node: NodeId) -> anyhow::Result<String> {
         let process = self.processes.get(node)?;
         self.launcher.mark_joining(node);
         process.set_corrupted(false);
@@ -264,6 +274,9 @@ impl Supervisor {
         self.launcher.mount_root(node)?;
         // These steps are the system's own, and may need the other nodes.
         provisioning.initialize(&place).map_err(FailedStart::mark)?;
+        if self.env.purpose != Purpose::Test {
+            provisioning.save_node_values(&place)?;
+        }
         self.write_late_files(node)?;
         let (pid, _) = self.spawn(node, false)?;
         let deadline = Instant::now() + self.env.capabilities.start_timeout;
@@ -346,6 +359,7 @@ impl Supervisor {
             is_spare: self.env.is_spare(node),
         };
         let start = Start {
+            standing: Mutex::new(Standing::Member),
             is_initialized: Mutex::new(markers::is_initialized(&self.env.dir, node)),
             policy: Mutex::new(Policy::new(rules)),
             after_start: AfterStart::default(),
@@ -372,7 +386,7 @@ impl Supervisor {
         for node in self.processes.nodes() {
             let place = self.launcher.place(node);
             let context = || format!("prepare {}", self.env.system.label(node));
-            provisioning.attach(&place, &self.env.dir)?;
+            provisioning.attach(&place, &self.env.dir, self.env.lab.namespace(node))?;
             if !self.is_initialized(node) {
                 provisioning.write_files(&place, &place.dir).with_context(context)?;
             }
@@ -464,11 +478,17 @@ impl Supervisor {
         Ok((self.env.now_ns(), started.join("; ")))
     }
 
-    /// Starts a node again, unless it is lost. The caller holds its action lock.
+    /// Starts a node again, unless it is lost or removed. The caller holds its action lock.
     pub(crate) fn restart(&self, process: &Process) -> Verification {
         let node = process.node();
         if self.is_lost(node) {
             return Ok((self.env.now_ns(), format!("{node} has failed, and stays down")));
+        }
+        if self.standing(node) != Standing::Member {
+            return Ok((
+                self.env.now_ns(),
+                format!("{node} has been removed, and stays down until it joins again"),
+            ));
         }
         let proof = match self.start_again(process) {
             Err(error) if process.is_corrupted() && error.is::<FailedStart>() => {

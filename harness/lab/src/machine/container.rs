@@ -128,8 +128,8 @@ pub fn is_running(dir: &Path) -> bool {
     File::open(dir.join(PID_FILE)).is_ok_and(|file| file.try_lock_shared().is_err())
 }
 
-/// Runs a program in the node's main container.
-fn exec(machine: &Machine, container: &Container, words: &[OsString]) -> anyhow::Result<u8> {
+/// Moves this process into the node's main container.
+pub(crate) fn enter(container: &Container) -> anyhow::Result<()> {
     ensure!(is_running(&container.dir), "the container is not running");
     let pid = fs::read_to_string(container.dir.join(PID_FILE))?;
     let namespaces =
@@ -137,6 +137,12 @@ fn exec(machine: &Machine, container: &Container, words: &[OsString]) -> anyhow:
     for namespace in namespaces {
         setns(namespace?, CloneFlags::empty()).context("enter the container")?;
     }
+    Ok(())
+}
+
+/// Runs a program in the node's main container.
+fn exec(machine: &Machine, container: &Container, words: &[OsString]) -> anyhow::Result<u8> {
+    enter(container)?;
     user::ignore_owners()?;
     let mut command = program(machine, container, &User::find(&container.user)?, words)?;
     if container.stdin == Stdin::Interactive {

@@ -17,6 +17,11 @@ pub fn cover(target: &Path, source: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("mount {} over {}", source.display(), target.display()))
 }
 
+/// Shows a directory without the disks and the roots that are mounted below it.
+pub fn hide_mounts(dir: &Path) -> anyhow::Result<()> {
+    cover(dir, dir)
+}
+
 /// Calls `work` on a thread that sees the real contents of a covered directory. So do its children.
 pub fn uncovered<T: Send>(
     target: &Path,

@@ -119,6 +119,8 @@ pub struct Launch<'a> {
     pub session: Option<Session>,
     /// Whether the program only gets the [trial](super::offline) of its start.
     pub is_offline_trial: bool,
+    /// Whether the program is the path of a Unix socket, to which standard input is [connected](super::connect).
+    pub connects: bool,
 }
 
 /// A new session, in the sense of `setsid`.
@@ -156,6 +158,9 @@ impl Launch<'_> {
             None => {}
         }
         outer.args(self.is_offline_trial.then_some("--offline"));
+        if self.connects {
+            outer.arg("--connect");
+        }
         if let Some(session) = self.session {
             outer.arg(if session == Session::Terminal { "--terminal" } else { "--session" });
         }

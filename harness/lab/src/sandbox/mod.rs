@@ -2,6 +2,7 @@
 
 pub mod bind;
 pub mod command;
+pub(crate) mod connect;
 pub mod enter;
 pub mod host;
 pub(crate) mod ids;

@@ -31,6 +31,7 @@ fn empty(dir: &Path) -> (Arc<dyn Lab>, Cluster) {
         shards: 1,
         node_args: Vec::new(),
         simulated_disk: false,
+        source: None,
     };
     let system = OrdealSystem::new(options(None, &manifest).expect("options"));
     let config = ClusterConfig {

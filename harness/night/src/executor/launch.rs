@@ -17,11 +17,12 @@ use ordeal_reproduce::shrink::ShrinkRequest;
 pub(super) fn start(work: Work, dir: &Path, store: &NightsDir, target: &Options) -> anyhow::Result<Process> {
     fs::create_dir(dir).map_err(at(dir))?;
     let command = match work {
-        Work::Shrink { example, budget, net, signature } => {
+        Work::Shrink { example, budget, jobs, net, signature } => {
             // A lack of space may remove the example meanwhile, so `shrink` works on a copy.
             retention::copy(&store.failure(&example), dir, |path| !retention::is_bulky(path))
                 .map_err(at(dir))?;
-            let request = ShrinkRequest { budget, jobs: Some(1), net: net.unwrap_or_default(), signature };
+            let request =
+                ShrinkRequest { budget, jobs, net: net.unwrap_or_default(), stored: false, signature };
             let mut command = child::command("shrink");
             command.arg(dir).args(request.flags());
             command

@@ -31,6 +31,7 @@ use crate::record::{self, ProfileStats, is_inconclusive};
 use crate::usage;
 use ordeal_reproduce::child::{error_line, read_result, read_stderr};
 use ordeal_reproduce::replay::{OTHER_FAILURES_DIR, REAL_TIME_DIR};
+use ordeal_reproduce::shrink::Rate;
 use ordeal_reproduce::sought::unevaluated_checks;
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -52,7 +53,9 @@ impl Reader<'_> {
     pub(super) fn read(&self, dir: &Path, status: Option<ExitStatus>) -> anyhow::Result<JobResult> {
         if self.reading.is_shrink {
             let copy = RunDir::new(dir.to_owned());
+            let measured = copy.read_reproduction(&copy.shrunk()).unwrap_or_default();
             return Ok(JobResult::Shrink {
+                rate: Rate { failed: measured.failed, runs: measured.replays },
                 schedule: Schedule::load(&copy.shrunk()).ok(),
                 failures: copy.shrunk_run().map(|run| self.of_run(&run).failures),
                 replays: self.failing_runs(&dir.join(OTHER_FAILURES_DIR)),
@@ -274,6 +277,9 @@ fn checked_work(result: &RunResult, coverage: &Coverage) -> ProfileStats {
     if summary.exit == Cause::Interrupted.code() && !is_checked {
         return stats;
     }
+    stats.workloads.insert(summary.settings.workload.to_string());
+    let histories = result.workload.iter().flat_map(|record| &record.histories);
+    stats.workloads.extend(histories.map(|history| history.workload.clone()));
     stats.counts.operations = summary.operations.completed as u64;
     stats.counts.faults = summary.faults.iter().map(|count| count.verified as u64).sum();
     stats.by_role.clone_from(&coverage.by_role);

@@ -1,7 +1,7 @@
 //! Chooses the next task.
 //!
 //! A free job takes the first of: a follow-up (the canary, a retry, a replay), a stored failure, a group to
-//! shrink if its time has come, a new run.
+//! shrink, a new run. After the budget, only a shrink may still start.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use ordeal_plan::Start;
 use ordeal_run::request::{AfterFailure, Guidance, RunRequest, SkippedReplays};
 
-use super::jobs::Jobs;
+use super::jobs::{Jobs, overtime_ms};
 use super::journal::Journal;
 use super::messages::Work;
 use super::repeats::Repeats;
@@ -26,8 +26,10 @@ use crate::triage::{self, RATE_REPLAYS};
 const OVERHEAD_MS: u64 = 1_000;
 /// Stored failures get up to one part in this many of the jobs' time.
 const STORED_DIVISOR: u64 = 4;
-/// `shrink` needs the time of this many replays before it finds anything.
-const SHRINK_REPLAYS_MIN: u64 = 8;
+/// `shrink` needs this time before it finds anything.
+const SHRINK_MS_MIN: u64 = 20_000;
+/// It is told to end this much before it would be killed.
+const SHRINK_MARGIN_MS: u64 = 2_000;
 
 pub(super) struct Agenda {
     pub(super) follow_ups: VecDeque<Task>,
@@ -55,8 +57,28 @@ impl Agenda {
     pub(super) fn next(&mut self, journal: &mut Journal, jobs: &Jobs) -> Option<Task> {
         match self.follow_ups.pop_front().or_else(|| self.next_stored(journal)) {
             Some(task) => Some(self.at_trusted_speed(task)),
-            None => self.next_triage_or_run(journal, jobs),
+            None => match self.next_triage(journal, jobs) {
+                Some(task) => Some(task),
+                None => self.next_run(journal, jobs, self.left_ms(journal)),
+            },
         }
+    }
+
+    /// Returns the first step in the triage of the next group that has the time.
+    pub(super) fn next_triage(&self, journal: &mut Journal, jobs: &Jobs) -> Option<Task> {
+        let (signature, allowed_ms) = self.group_to_triage(journal, jobs)?;
+        let until_ms = journal.now_ms() + allowed_ms;
+        let group = journal.tonight_mut().groups.get_mut(&signature)?;
+        let Example { id, recipe, .. } = group.examples[0].clone();
+        if recipe.schedule.is_some()
+            && let Ok(recipe) = recipe.parse()
+        {
+            group.examples[0].is_triaged = true;
+            let purpose = Purpose::Shrink { signature, example: id, until_ms };
+            return Some(Task { purpose, recipe, time_ms: allowed_ms });
+        }
+        group.set_shrunk(recipe, None);
+        next_replay(journal.tonight(), &signature, until_ms).map(|task| self.at_trusted_speed(task))
     }
 
     /// Returns what the executor must start for the task that has just got its id.
@@ -66,7 +88,9 @@ impl Agenda {
                 tonight.groups.get(signature).is_some_and(|group| group.examples[0].is_secondary);
             return Work::Shrink {
                 example: example.clone(),
-                budget: Duration::from_millis(task.time_ms),
+                budget: Duration::from_millis(task.time_ms.saturating_sub(SHRINK_MARGIN_MS)),
+                // Whoever has chosen the number of jobs wants no more clusters at a time.
+                jobs: tonight.settings.jobs_range.is_none().then_some(1),
                 net: task.recipe.request.run().and_then(|request| request.net),
                 signature: is_secondary.then(|| signature.clone()),
             };
@@ -154,29 +178,6 @@ impl Agenda {
         None
     }
 
-    /// A short night triages one group at a time: at its end, or earlier on cores that its search cannot use.
-    fn next_triage_or_run(&mut self, journal: &mut Journal, jobs: &Jobs) -> Option<Task> {
-        let left_ms = self.left_ms(journal);
-        if let Some(start_ms) = triage::start_ms(journal.settings()) {
-            let is_triaging = jobs.running.iter().any(|job| job.task.purpose.is_triage());
-            if is_triaging || self.group_to_triage(journal, jobs).is_none() {
-                return self.next_run(journal, jobs, left_ms);
-            }
-            if journal.now_ms() < start_ms && !jobs.has_spare_cores(journal.settings()) {
-                // One job must be free by then.
-                let has_other = jobs.running.iter().any(|job| job.started_ms + job.task.time_ms <= start_ms);
-                let reserved_ms = if has_other { 0 } else { journal.settings().budget_ms - start_ms };
-                if let Some(task) = self.next_run(journal, jobs, left_ms.saturating_sub(reserved_ms)) {
-                    return Some(task);
-                }
-            }
-        }
-        match self.next_triage(journal, jobs) {
-            Some(task) => Some(self.at_trusted_speed(task)),
-            None => self.next_run(journal, jobs, left_ms),
-        }
-    }
-
     /// Draws a run of a profile that takes at most `left_ms`.
     fn next_run(&mut self, journal: &Journal, jobs: &Jobs, left_ms: u64) -> Option<Task> {
         let tonight = journal.tonight();
@@ -214,34 +215,21 @@ impl Agenda {
                 active.insert(signature, until_ms.saturating_sub(job.started_ms));
             }
         }
-        let allowed_ms =
-            triage::allowance_ms(journal.tonight(), active.values().sum()).min(self.left_ms(journal));
-        let mut pending = triage::pending(journal.past(), journal.tonight()).into_iter();
-        let (signature, _) = pending.find(|(signature, group)| {
-            !active.contains_key(signature) && group.examples[0].time_ms < allowed_ms
-        })?;
-        Some((signature.clone(), allowed_ms))
-    }
-
-    fn next_triage(&self, journal: &mut Journal, jobs: &Jobs) -> Option<Task> {
-        let (signature, allowed_ms) = self.group_to_triage(journal, jobs)?;
-        let until_ms = journal.now_ms() + allowed_ms;
-        let group = journal.tonight_mut().groups.get_mut(&signature)?;
-        let Example { id, recipe, time_ms, .. } = group.examples[0].clone();
-        if recipe.schedule.is_some()
-            && allowed_ms >= SHRINK_REPLAYS_MIN * time_ms
-            && let Ok(recipe) = recipe.parse()
-        {
-            group.examples[0].is_triaged = true;
-            let time_ms = allowed_ms - (allowed_ms / 5).min(u64::from(RATE_REPLAYS) * time_ms);
-            return Some(Task {
-                purpose: Purpose::Shrink { signature, example: id, until_ms },
-                recipe,
-                time_ms,
-            });
+        let allowance_ms = triage::allowance_ms(journal.tonight(), active.values().sum());
+        let settings = journal.settings();
+        let until_end_ms = (settings.budget_ms + overtime_ms(settings)).saturating_sub(journal.now_ms());
+        for (signature, group) in triage::pending(journal.past(), journal.tonight()) {
+            let example = &group.examples[0];
+            let (needed_ms, left_ms) = match example.recipe.schedule {
+                Some(_) => (SHRINK_MS_MIN, until_end_ms),
+                None => (example.time_ms + 1, self.left_ms(journal)),
+            };
+            let allowed_ms = allowance_ms.min(left_ms);
+            if !active.contains_key(signature) && needed_ms <= allowed_ms {
+                return Some((signature.clone(), allowed_ms));
+            }
         }
-        group.set_shrunk(recipe, None);
-        next_replay(journal.tonight(), &signature, until_ms)
+        None
     }
 }
 

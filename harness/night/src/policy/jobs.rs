@@ -17,8 +17,8 @@ use crate::task::{Purpose, Task};
 pub const JOB_BYTES: u64 = 64 << 20;
 /// From SIGTERM to SIGKILL.
 const GRACE_MS: u64 = 8_000;
-/// At the end of the budget, a run may be waiting for a node that is stuck. To prove that, it gets this part of the
-/// budget more, within these bounds.
+/// At the end of the budget, a run may be waiting for a node that is stuck, or a failure may not have been shrunk. They
+/// get this part of the budget more, within these bounds.
 const OVERTIME_DIVISOR: u64 = 10;
 const OVERTIME_MS_MIN: u64 = 45_000;
 const OVERTIME_MS_MAX: u64 = 300_000;
@@ -87,11 +87,9 @@ impl Jobs {
         self.final_state.is_none() && (running < settings.jobs || can_overlap())
     }
 
-    /// Returns whether the machine has cores that the search cannot use.
-    pub(super) fn has_spare_cores(&self, settings: &Settings) -> bool {
-        settings.jobs_range.is_some()
-            && settings.jobs >= self.count_max(settings)
-            && self.load.has_spare_cores()
+    /// Returns whether the budget is used up, but a failure that has just been found may still be shrunk.
+    pub(super) fn can_start_late(&self, journal: &Journal) -> bool {
+        self.has_overtime(journal) && (self.running.len() as u64) < journal.settings().jobs
     }
 
     /// Adapts their number to a sample of the idle cores.
@@ -114,17 +112,18 @@ impl Jobs {
         let now_ms = journal.now_ms();
         let has_overtime = self.has_overtime(journal);
         let settings = journal.settings();
-        let overtime_ms = (settings.budget_ms / OVERTIME_DIVISOR).clamp(OVERTIME_MS_MIN, OVERTIME_MS_MAX);
+        let overtime_ms = overtime_ms(settings);
         let margin_ms = HANG_MARGIN_MS + HANG_START_TIMEOUTS * settings.start_timeout_ms;
         let given_timeout = settings.config.timeout;
         for job in &mut self.running {
-            if self.final_state.is_some() && job.state == JobState::Running {
+            let is_shrink = matches!(job.task.purpose, Purpose::Shrink { .. });
+            // A shrink has its own end, which is within the overtime.
+            if self.final_state.is_some() && job.state == JobState::Running && !(is_shrink && has_overtime) {
                 job.state = JobState::Terminated { at_ms: now_ms };
                 journal.commands.push(Command::Terminate { job: job.id.clone() });
             }
             let age_ms = now_ms - job.started_ms;
             let grace_ms = if has_overtime && job.task.purpose.is_search() { overtime_ms } else { GRACE_MS };
-            let is_shrink = matches!(job.task.purpose, Purpose::Shrink { .. });
             let timeout = given_timeout.unwrap_or(Time(2 * job.task.time_ms + margin_ms));
             if matches!(job.state, JobState::Terminated { at_ms } if now_ms >= at_ms + grace_ms) {
                 job.kill(journal, JobState::Abandoned);
@@ -200,4 +199,9 @@ impl Job {
             journal.commands.push(Command::Kill { job: self.id.clone() });
         }
     }
+}
+
+/// Returns the longest time by which a night may exceed its budget.
+pub(super) fn overtime_ms(settings: &Settings) -> u64 {
+    (settings.budget_ms / OVERTIME_DIVISOR).clamp(OVERTIME_MS_MIN, OVERTIME_MS_MAX)
 }

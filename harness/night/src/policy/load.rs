@@ -89,11 +89,6 @@ impl Load {
         is_in_quota && self.idle.is_none_or(|idle| idle.last >= SATURATED * self.cores)
     }
 
-    /// Returns whether much of the machine has been idle for a while.
-    pub(super) fn has_spare_cores(&self) -> bool {
-        !self.has_quota && self.idle.is_some_and(|idle| idle.last.min(idle.average) >= SPARE * self.cores)
-    }
-
     fn note_idle(&mut self, last: f64) {
         let Idle { average, samples, .. } = self.idle.unwrap_or(Idle { last, average: last, samples: 0.0 });
         let weight = SAMPLE_WEIGHT_MIN.max(1.0 / (samples + 1.0));

@@ -9,6 +9,7 @@ use ordeal_run::request::Guidance;
 
 use crate::outcome::{Failure, Outcome};
 use crate::recipe::{Recipe, Request};
+use ordeal_reproduce::shrink::Rate;
 use ordeal_reproduce::sought::Sought;
 
 /// A job is named by its id.
@@ -43,8 +44,8 @@ pub(crate) enum Event {
 pub(crate) enum JobResult {
     /// A run or a crash test, and those of its replays at speed 1 that found a bug.
     Test { outcome: Outcome, replays: Vec<Outcome> },
-    /// A shrink: its best schedule, the failures of a run of that, and the replays that found another bug.
-    Shrink { schedule: Option<Schedule>, failures: Option<Vec<Failure>>, replays: Vec<Outcome> },
+    /// A shrink: its best schedule, the rate and the failures of that, and the replays that found another bug.
+    Shrink { schedule: Option<Schedule>, rate: Rate, failures: Option<Vec<Failure>>, replays: Vec<Outcome> },
 }
 
 /// The processor time of a job that has ended.
@@ -100,6 +101,7 @@ pub(crate) enum Work {
     Shrink {
         example: String,
         budget: Duration,
+        jobs: Option<u16>,
         net: Option<NetChoice>,
         /// The failure to keep, unless it is the example's most serious one.
         signature: Option<String>,

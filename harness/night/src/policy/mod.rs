@@ -215,6 +215,11 @@ impl Night {
         {
             self.start(task);
         }
+        while self.jobs.can_start_late(&self.journal)
+            && let Some(task) = self.agenda.next_triage(&mut self.journal, &self.jobs)
+        {
+            self.start(task);
+        }
         if self.jobs.running.is_empty() {
             self.jobs.finish();
         } else if now_ms >= self.report_due_ms {

@@ -17,8 +17,10 @@ use crate::outcome::{Failure, Outcome};
 use crate::profiles::{FAST_OUTAGES, has_only_added_stalls};
 use crate::record::{self, STORED, TRIAGE, is_inconclusive};
 use crate::task::{Purpose, Task};
+use crate::triage::SHRINK_RATE_REPLAYS;
 use crate::usage::FaultTimes;
 use ordeal_reproduce::names::group_id;
+use ordeal_reproduce::shrink::Rate;
 
 /// A profile is given up after this many set-up errors in a row.
 const ERRORS_MAX: u32 = 6;
@@ -71,8 +73,8 @@ impl<'a> JobEnd<'a> {
         }
         match result {
             JobResult::Test { outcome, replays } => self.finish_test(outcome, replays),
-            JobResult::Shrink { schedule, failures, replays } => {
-                self.finish_shrink(schedule, failures.as_deref());
+            JobResult::Shrink { schedule, rate, failures, replays } => {
+                self.finish_shrink(schedule, rate, failures.as_deref());
                 self.record_inner_replays(replays);
             }
         }
@@ -184,7 +186,7 @@ impl<'a> JobEnd<'a> {
         }
     }
 
-    fn finish_shrink(&mut self, schedule: Option<Schedule>, failures: Option<&[Failure]>) {
+    fn finish_shrink(&mut self, schedule: Option<Schedule>, rate: Rate, failures: Option<&[Failure]>) {
         let task = &self.job.task;
         let Purpose::Shrink { signature, example, until_ms } = &task.purpose else {
             unreachable!("only a shrink has this result")
@@ -200,6 +202,9 @@ impl<'a> JobEnd<'a> {
         }
         let Some(group) = self.journal.tonight_mut().groups.get_mut(signature) else { return };
         group.set_shrunk(task.recipe.stored(), shrunk);
+        if let Some(triage) = &mut group.triage {
+            triage.rate = rate;
+        }
         // The example now describes its shrunk run.
         if let Some(failure) = failures.into_iter().flatten().find(|it| it.problem.signature == *signature) {
             self.agenda.repeats.note_shrunk(signature, &failure.preconditions);
@@ -214,7 +219,9 @@ impl<'a> JobEnd<'a> {
                 .commands
                 .push(Command::KeepShrunk { job: self.job.id.clone(), example: example.clone() });
         }
-        self.agenda.queue_replay(self.journal.tonight(), signature, *until_ms);
+        if rate.runs < SHRINK_RATE_REPLAYS {
+            self.agenda.queue_replay(self.journal.tonight(), signature, *until_ms);
+        }
     }
 
     fn finish_replay(&mut self, signature: &str, until_ms: u64, run: &Finished<'_>) {

@@ -79,6 +79,9 @@ pub struct Report {
     coverage: BTreeMap<String, u64>,
     /// The faults of each role, by kind.
     by_role: FaultTable,
+    /// The workloads of the system file that no run has had.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unused_workloads: Vec<String>,
     /// Newest first, starting with this night.
     nights: Vec<Night>,
     /// The last night before this one that tested anything.
@@ -169,6 +172,9 @@ impl Report {
         }
         groups.sort_by_key(|group| (!group.fails_night, group.status, group.code, Reverse(group.runs)));
         let canary_runs = tonight.iter().flat_map(|record| &record.canary.runs);
+        let used_workloads = total(tonight).workloads;
+        let mut unused_workloads = tonight[0].settings.workloads.clone();
+        unused_workloads.retain(|name| !used_workloads.contains(name));
         Report {
             version: VERSION,
             system: tonight[0].settings.system.clone(),
@@ -183,6 +189,7 @@ impl Report {
             profiles: weak::profiles(tonight),
             coverage: total(tonight).situations,
             by_role: total(tonight).by_role,
+            unused_workloads,
             nights,
             previous: all
                 .iter()
@@ -372,7 +379,10 @@ impl Report {
             facts.push(("unmet", format!("{} never held: {list}", counted(missed.len(), "assertion"))));
         }
         let idle = self.profiles.iter().filter(|(_, stats)| stats.counts.runs + stats.counts.partial == 0);
-        let idle = Vec::from_iter(idle.map(|(name, _)| name.as_str()));
+        let mut idle = Vec::from_iter(idle.map(|(name, _)| name.clone()));
+        if !self.unused_workloads.is_empty() {
+            idle.push(format!("workloads ({})", self.unused_workloads.join(", ")));
+        }
         if !idle.is_empty() {
             facts.push(("not run", idle.join(", ")));
         }

@@ -28,7 +28,20 @@ const STOCK_PANICS: [&str; 9] = [
 ];
 
 pub fn signature(cause: Cause, symptom: &str) -> String {
-    let class = match cause {
+    head(&one_line(&format!("{}: {symptom}", class_of(cause))), SIGNATURE_CHARS_MAX)
+}
+
+/// Returns the cause that the class of a signature stands for.
+pub fn cause_of(signature: &str) -> Option<Cause> {
+    let (class, _) = signature.split_once(": ")?;
+    Cause::BY_RANK
+        .into_iter()
+        .filter(|cause| *cause != Cause::Interrupted)
+        .find(|cause| class_of(*cause) == class)
+}
+
+fn class_of(cause: Cause) -> &'static str {
+    match cause {
         Cause::NotLinearizable => "violation",
         Cause::Cluster => "cluster failure",
         Cause::Requirement => "requirement missed",
@@ -36,8 +49,7 @@ pub fn signature(cause: Cause, symptom: &str) -> String {
         Cause::Undecided => "unknown verdict",
         Cause::OwnBug => "internal error",
         _ => "set-up error",
-    };
-    head(&one_line(&format!("{class}: {symptom}")), SIGNATURE_CHARS_MAX)
+    }
 }
 
 /// Returns a signature without its class.

@@ -14,7 +14,7 @@ use crate::{FaultKind, Victims};
 pub enum AdminChange {
     /// A new node starts, joins as a learner, and becomes a voter. It is undone by a removal.
     Add { node: NodeId },
-    /// The victim is removed, and later added again. Its process keeps running, outside any group.
+    /// The victim is removed, and later added again. It runs on meanwhile, outside any group.
     Remove,
     /// Leadership goes to the first candidate that is a running voter and not already the leader.
     Transfer { order: Vec<NodeId> },
@@ -27,6 +27,14 @@ pub enum AdminChange {
 }
 
 impl AdminChange {
+    /// Returns whether it is over once it has been made.
+    pub(crate) fn is_instant(&self) -> bool {
+        matches!(
+            self,
+            AdminChange::Transfer { .. } | AdminChange::MoveShard { .. } | AdminChange::KillMover { .. }
+        )
+    }
+
     pub(crate) fn kind(&self) -> FaultKind {
         match self {
             AdminChange::Add { .. } | AdminChange::Remove => FaultKind::Members,
@@ -57,6 +65,12 @@ impl Injectable for AdminChange {
     }
 
     fn check(&self, _victims: &Victims, topology: &Topology<'_>) -> Result<(), String> {
+        if matches!(self, AdminChange::Add { .. }) && !topology.system.admits_spares {
+            return Err(
+                "the system takes no further node; a node that `remove` takes out joins again with new files"
+                    .to_owned(),
+            );
+        }
         if let AdminChange::MoveShard { shard, .. } | AdminChange::KillMover { shard, .. } = *self
             && let Some(shards) = topology.shards
             && shard >= shards

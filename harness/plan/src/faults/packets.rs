@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! packets around leader n3 delay=20ms,jitter=5ms seed 7    all links to and from the leader
+//! packets all delay=20ms jitter=5ms                        `around` is the default
 //! packets from n1 n2 loss=10%                              everything that n1 and n2 send
 //! packets to follower hold                                 everything sent to one follower
 //! packets along n1 n2 corrupt=1%                           from n1 to n2 only
@@ -142,7 +143,7 @@ fn links_in_reach(
 
 /// Parses the words after `packets`.
 fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    let reach = words.one_of(&Reach::ALL)?;
+    let reach = Reach::ALL.into_iter().find(|reach| words.take(&reach.to_string())).unwrap_or(Reach::Around);
     let sets = node_sets(words.clone());
     let mut victims = Victims::read(words)?;
     let mut others = Vec::new();
@@ -158,9 +159,20 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
             others = receivers;
         }
     }
-    let impairment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
+    let impairment = read_impairment(words)?;
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
     Ok(Fault::new(FaultKind::Packets, victims, Packets { reach, others, impairment, seed }))
+}
+
+/// Parses the parts of an impairment, which commas or spaces separate.
+fn read_impairment(words: &mut Words<'_>) -> Result<Impairment, SyntaxError> {
+    const EXPECTED: &str = "what becomes of packets, like delay=20ms,loss=1%";
+    let start = words.clone();
+    let mut text = words.next(EXPECTED)?.to_owned();
+    while words.peek().is_some_and(|word| word.contains('=') || word.parse::<Impairment>().is_ok()) {
+        text = format!("{},{}", text.trim_end_matches(','), words.next(EXPECTED)?);
+    }
+    text.parse().map_err(|_| start.error(EXPECTED))
 }
 
 /// Returns the nodes that each of the next words stands for.

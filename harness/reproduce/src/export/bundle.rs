@@ -217,7 +217,7 @@ impl Bundle {
 }
 
 /// Returns a file without private paths and values, if it is text, and notes that.
-fn redacted(bytes: &[u8], shown: &Path, redactor: &Redactor, notes: &mut Vec<String>) -> Vec<u8> {
+pub(super) fn redacted(bytes: &[u8], shown: &Path, redactor: &Redactor, notes: &mut Vec<String>) -> Vec<u8> {
     let text = String::from_utf8_lossy(bytes);
     let redacted = redactor.text(&text);
     let is_text = str::from_utf8(bytes).is_ok();

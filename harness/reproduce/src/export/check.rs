@@ -11,6 +11,7 @@ use ordeal_lab::directory::copy_tree;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::say;
 use ordeal_plan::Schedule;
+use ordeal_run::request::{Guidance, RunRequest, SkippedReplays};
 use tempfile::TempDir;
 
 use super::bundle::Bundle;
@@ -75,7 +76,8 @@ impl Trial {
     pub(super) fn run(&self, subcommand: &str, args: &[&str]) -> anyhow::Result<Output> {
         let mut command = child::command(subcommand);
         if subcommand == "run" {
-            command.args(child::without_replays().flags());
+            let guidance = Guidance { skipped_replays: SkippedReplays::All, ..Guidance::default() };
+            command.args(RunRequest { guidance: Some(guidance), ..RunRequest::default() }.flags());
         }
         command.args(args).args(["--json", "--store", "runs"]).current_dir(&self.dir);
         command.env("PATH", &self.search_path).output().context("start ordeal")

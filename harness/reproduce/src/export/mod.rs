@@ -8,6 +8,7 @@ mod bundle;
 mod check;
 mod commands;
 mod crash;
+mod data;
 mod files;
 mod left_out;
 mod logged;

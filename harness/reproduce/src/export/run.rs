@@ -19,7 +19,7 @@ use super::bundle::{Bundle, REPRODUCE};
 use super::check::Trial;
 use super::logged::Logged;
 use super::redact::Redactor;
-use super::{Written, copy_lines, markdown};
+use super::{Written, copy_lines, data, markdown};
 use crate::shrink::Rate;
 
 /// The faults and elections that are listed, counted back from the failure.
@@ -35,6 +35,7 @@ pub struct RunExport<'a> {
     /// The shrunk run if there is one, and otherwise the original.
     run: RunDir,
     result: RunResult,
+    original_result: RunResult,
     pub schedule: Schedule,
     pub rate: Option<Reproduction>,
 }
@@ -43,11 +44,13 @@ impl<'a> RunExport<'a> {
     /// Takes the shrunk schedule and the shrunk run, if the original has them.
     pub fn of(original: &'a RunDir, result: RunResult) -> anyhow::Result<RunExport<'a>> {
         let path = if original.shrunk().exists() { original.shrunk() } else { original.schedule() };
+        let original_result = result.clone();
         let result = original.shrunk_run().unwrap_or(result).diagnosed();
         Ok(RunExport {
             original,
             run: result.dir.clone(),
             result,
+            original_result,
             schedule: Schedule::load(&path)?,
             rate: original.read_reproduction(&path),
         })
@@ -122,13 +125,24 @@ impl<'a> RunExport<'a> {
             redactor.page(&repeat::with_command(&page, &format!("./{REPRODUCE}"))),
         )?;
         let instructions = markdown::instructions(&bundle, command, &rate(&self), &set_up, &redactor);
-        let report = report(&self, &bundle, instructions, &redactor);
+        let mut data_notes = Vec::new();
+        let data = data::write(&[&self.result, &self.original_result], out, &redactor, &mut data_notes)?;
+        let more_files =
+            data.into_iter().chain(data_notes.iter().map(|note| markdown::text(note, &redactor)));
+        let report = report(&self, &bundle, instructions, more_files.collect(), &redactor);
+        bundle.notes.append(&mut data_notes);
         fs::write(out.join("README.md"), report)?;
         Ok(Written { notes: bundle.notes, set_up })
     }
 }
 
-fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redactor: &Redactor) -> String {
+fn report(
+    export: &RunExport<'_>,
+    bundle: &Bundle,
+    instructions: String,
+    more_files: Vec<String>,
+    redactor: &Redactor,
+) -> String {
     let text = |text: &str| markdown::text(text, redactor);
     let block = |lines: Vec<String>| markdown::block(&lines, redactor);
     let RunResult { summary, problems, diagnosis, .. } = &export.result.clone().named();
@@ -192,6 +206,7 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
             "`diagnostics.txt` has what each node said about its state at the end of that run.".to_owned(),
         );
     }
+    blocks.extend(more_files);
     markdown::join(&blocks)
 }
 

@@ -40,10 +40,6 @@ impl<'a> FailingRuns<'a> {
         FailingRuns { original, by_schedule: BTreeMap::new(), best: None, moved_from: None }
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.by_schedule.is_empty()
-    }
-
     /// Takes a failing replay of a schedule. If there was one already, the vaguer of the two is removed.
     pub fn add(
         &mut self,

@@ -204,6 +204,9 @@ pub struct EpisodeSpan {
     /// The number of steps, if it was a walk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub walk_length: Option<usize>,
+    /// When each of those began, in nanoseconds of the run. Earlier releases did not store that.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps_ns: Vec<u64>,
     /// Its start, in nanoseconds of the run.
     pub from_ns: u64,
     /// The time at which the cluster was serving again.

@@ -162,8 +162,19 @@ impl EventLog {
     /// # Errors
     /// If the file cannot be written.
     pub fn create(path: &Path) -> Result<Self, StoreError> {
-        let file = OpenOptions::new().append(true).create_new(true).open(path);
-        let file = file.map_err(|source| StoreError::io(path, source))?;
+        EventLog::open(path, OpenOptions::new().append(true).create_new(true))
+    }
+
+    /// Continues a file, or creates it. The numbers of its faults begin again.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn append(path: &Path) -> Result<Self, StoreError> {
+        EventLog::open(path, OpenOptions::new().append(true).create(true))
+    }
+
+    fn open(path: &Path, options: &OpenOptions) -> Result<Self, StoreError> {
+        let file = options.open(path).map_err(|source| StoreError::io(path, source))?;
         file.lock().map_err(|source| StoreError::io(path, source))?;
         Ok(EventLog {
             path: path.to_owned(),
@@ -238,7 +249,7 @@ pub fn spans(events: &[Event]) -> Vec<FaultSpan> {
                 undone: Vec::new(),
             }),
             Event::FaultUndone { fault, evidence } => {
-                if let Some(span) = spans.iter_mut().find(|span| span.fault == *fault) {
+                if let Some(span) = spans.iter_mut().rfind(|span| span.fault == *fault) {
                     span.undone.clone_from(evidence);
                 }
             }

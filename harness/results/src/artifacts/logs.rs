@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Take};
 use std::iter::Peekable;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ordeal_base::mask;
@@ -18,13 +18,15 @@ use ordeal_history::display::{moment, printable};
 use ordeal_plan::NodeNames;
 use serde::{Deserialize, Serialize};
 
-use super::{Incident, IncidentKind, RunDir};
+use super::{Incident, IncidentKind, RunDir, tail};
 use crate::artifacts::named_incident;
 
 /// The files of a node's log, the older first.
 const LOG_FILES: [&str; 2] = ["log.old", "log"];
 /// Longer lines are split.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
+/// A line of a file of times has two numbers.
+const STAMP_BYTES_MAX: u64 = 64;
 /// The words after the name of a node in the lines that mark its start and its exit.
 const START_MARK: &str = " starts as pid ";
 const EXIT_MARK: &str = " has ended: ";
@@ -42,9 +44,11 @@ pub struct LogLine {
     pub text: String,
 }
 
-/// Reads the logs of a run in progress, each line once.
+/// Reads the logs of a run in progress or of a local cluster, each line once.
 pub struct LogFollower {
+    /// The directories of the events and of the nodes.
     dir: RunDir,
+    nodes_dir: PathBuf,
     names: NodeNames,
     cursors: BTreeMap<String, Cursor>,
     incidents: HashSet<(u64, String)>,
@@ -124,11 +128,7 @@ impl RunDir {
     /// Returns the names of the nodes that have a log, in order.
     #[must_use]
     pub fn logged_nodes(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.nodes()).into_iter().flatten().flatten();
-        let logged = entries.filter(|entry| entry.path().join("log").is_file());
-        let mut names = Vec::from_iter(logged.filter_map(|entry| entry.file_name().into_string().ok()));
-        names.sort_by_key(|name| (name.len(), name.clone()));
-        names
+        logged_nodes(&self.nodes())
     }
 
     /// Returns whether the lines of the nodes have times.
@@ -195,7 +195,31 @@ impl LogFollower {
     /// Starts at the beginning of the logs.
     #[must_use]
     pub fn new(dir: RunDir, names: NodeNames) -> LogFollower {
-        LogFollower { dir, names, cursors: BTreeMap::new(), incidents: HashSet::new() }
+        LogFollower {
+            nodes_dir: dir.nodes(),
+            dir,
+            names,
+            cursors: BTreeMap::new(),
+            incidents: HashSet::new(),
+        }
+    }
+
+    /// The same for the directory of a local cluster, which has its nodes beside its events.
+    #[must_use]
+    pub fn of_cluster(dir: &Path, names: NodeNames) -> LogFollower {
+        LogFollower { nodes_dir: dir.to_owned(), ..LogFollower::new(RunDir::new(dir.to_owned()), names) }
+    }
+
+    /// Returns the time of the newest line, without reading the others.
+    #[must_use]
+    pub fn last_ns(&self) -> Option<u64> {
+        let last_stamp_ns = |node: String| {
+            let end =
+                tail(&self.nodes_dir.join(node).join(format!("log{TIMES_SUFFIX}")), STAMP_BYTES_MAX).ok()?;
+            String::from_utf8_lossy(&end).lines().last()?.split_once(' ')?.1.parse().ok()
+        };
+        let stamps_ns = logged_nodes(&self.nodes_dir).into_iter().filter_map(last_stamp_ns);
+        stamps_ns.chain(self.dir.incidents().iter().map(|incident| incident.at_ns)).max()
     }
 
     /// Returns the lines and incidents that are new since the last call, in the order of their times.
@@ -204,23 +228,26 @@ impl LogFollower {
         let incidents = self.dir.incidents().into_iter().filter(|it| it.kind != IncidentKind::Episode);
         let new = incidents.filter(|it| self.incidents.insert((it.at_ns, it.text.clone())));
         let mut lines = Vec::from_iter(new.map(|incident| named_incident(&self.names, &incident).line()));
-        for node in self.dir.logged_nodes() {
+        for node in logged_nodes(&self.nodes_dir) {
             let cursor = self.cursors.entry(node.clone()).or_default();
-            let current = fs::metadata(self.dir.nodes().join(&node).join("log")).ok();
+            let current = fs::metadata(self.nodes_dir.join(&node).join("log")).ok();
             if current.map(|file| (file.ino(), file.len())) != cursor.file {
                 let before = lines.len();
-                lines.extend(node_lines(
-                    &self.dir.nodes(),
-                    &node,
-                    &self.names.label_of(&node).into(),
-                    cursor,
-                ));
+                lines.extend(node_lines(&self.nodes_dir, &node, &self.names.label_of(&node).into(), cursor));
                 cursor.lines += lines[before..].iter().filter(|line| line.node.is_some()).count() as u64;
             }
         }
         lines.sort_by_key(|line| line.at_ns);
         lines
     }
+}
+
+fn logged_nodes(nodes_dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(nodes_dir).into_iter().flatten().flatten();
+    let logged = entries.filter(|entry| entry.path().join("log").is_file());
+    let mut names = Vec::from_iter(logged.filter_map(|entry| entry.file_name().into_string().ok()));
+    names.sort_by_key(|name| (name.len(), name.clone()));
+    names
 }
 
 /// Returns the lines of the node `id` under the name `node`, after a note if rotation has dropped earlier ones. They begin

@@ -3,10 +3,14 @@
 //!
 //! The node's last sign of health takes the place of a value's last sighting. Before a crash or an assertion, that is any
 //! answer to a client. A stuck node may still answer reads, so for it only an acknowledged write counts.
+//!
+//! A start reads files that the node has not read since its previous start. So if it fails, each fault that has touched
+//! them meanwhile is a suspect too, however well the node has served after it.
 
 use ordeal_client::wire::NodeId;
 use ordeal_history::Operation;
 use ordeal_output::problem::ProblemKind;
+use ordeal_plan::FaultKind;
 
 use super::fault_context::{FaultContext, is_active};
 use super::interval::Interval;
@@ -39,7 +43,30 @@ pub(super) fn suspects_ns(
         ProblemKind::Invariant => Some(Interval::new(diagnosis.from_ns, diagnosis.until_ns, String::new())),
         _ => None,
     };
-    interval.map(|interval| FaultContext::within(&interval, spans).starts_ns).unwrap_or_default()
+    let Some(interval) = interval else { return Vec::new() };
+    let mut suspects_ns = FaultContext::within(&interval, spans).starts_ns;
+    if let Some(node) = interval.node {
+        suspects_ns.extend(before_failed_start(node, &interval, spans));
+        suspects_ns.sort_unstable();
+        suspects_ns.dedup();
+    }
+    suspects_ns
+}
+
+/// Returns when the faults began that have touched a node's files since its last good start, if it has been started since
+/// its last sign of health.
+fn before_failed_start(node: NodeId, unhealthy: &Interval, spans: &[FaultSpan]) -> Vec<u64> {
+    let own = || spans.iter().filter(|span| span.hits(node) && span.asked_ns() <= unhealthy.until_ns);
+    let stops = || own().filter(|span| span.stops_nodes());
+    if !stops().any(|span| is_active(span, unhealthy)) {
+        return Vec::new();
+    }
+    let good_starts = stops().filter(|span| !is_active(span, unhealthy));
+    let started_ns = good_starts.filter_map(FaultSpan::undone_ns).max().unwrap_or(0);
+    let touches_files = |span: &&FaultSpan| {
+        matches!(span.kind.family(), FaultKind::Disk | FaultKind::Power | FaultKind::Damage)
+    };
+    own().filter(touches_files).map(FaultSpan::asked_ns).filter(|asked_ns| *asked_ns >= started_ns).collect()
 }
 
 fn before_crash(node: Option<NodeId>, at_ns: u64, operations: &[Operation]) -> Interval {
@@ -78,7 +105,6 @@ fn last_success_ns<'a>(
 #[cfg(test)]
 mod tests {
     use ordeal_history::{Answer, Call, Claim, ClientId, OpId, Outcome};
-    use ordeal_plan::FaultKind;
 
     use super::*;
     use crate::diagnosis::fault_context::tests::span;
@@ -113,5 +139,23 @@ mod tests {
         assert_eq!(stuck(Some(NodeId(3))), [1, 4, 7], "n3 still takes writes");
         assert_eq!(seconds(before_crash(Some(NodeId(1)), 20 * SECOND_NS, &writes)), [4]);
         assert_eq!(seconds(before_crash(Some(NodeId(4)), 12 * SECOND_NS, &writes)), [7]);
+    }
+
+    #[test]
+    fn a_failed_start_also_suspects_the_faults_on_its_files_since_the_last_good_one() {
+        let spans = [
+            span(FaultKind::Disk, "disk n1 full", 1_000, 2_000),
+            span(FaultKind::Kill, "kill n1", 3_000, 4_000),
+            span(FaultKind::Disk, "disk n1 full", 5_000, 6_000),
+            span(FaultKind::Disk, "disk n2 full", 7_000, 8_000),
+            span(FaultKind::Pause, "pause n1", 9_000, 9_500),
+            span(FaultKind::Kill, "kill n1", 11_000, 12_000),
+        ];
+        let suspects = |served_s: u64| {
+            let unhealthy = before_crash(Some(NodeId(1)), 20 * SECOND_NS, &[write("n1", served_s)]);
+            before_failed_start(NodeId(1), &unhealthy, &spans)
+        };
+        assert_eq!(suspects(10), [5 * SECOND_NS]);
+        assert_eq!(suspects(13), [0; 0], "it has served since its start");
     }
 }

@@ -83,7 +83,7 @@ impl<'a> Confirmation<'a> {
             options: run.spec.options.clone(),
             system: Arc::clone(&run.session.system),
             members: cluster.members(),
-            dir: run.session.dir.nodes(),
+            dir: run.session.nodes_dir(),
         };
         let failover = run.coverage.locked().failover_ms.map(Duration::from_millis).unwrap_or_default();
         let all = stall_limit(run, cluster).max(run.session.system.capabilities().start_timeout);

@@ -23,11 +23,13 @@ mod search;
 mod sequence;
 mod upgrade;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use ordeal_base::latch::Latch;
 use ordeal_base::threads::Lock;
 use ordeal_cluster::Cluster;
+use ordeal_history::display::counted;
 use ordeal_plan::{Entry, KindSet, PlannedEpisode, Sequence, Variation};
 use ordeal_results::artifacts::EpisodeSpan;
 use ordeal_workload::Clients;
@@ -81,17 +83,20 @@ pub(super) fn run(
     // The runs of a night cover the fault kinds between them, so a focused one saves no time for each.
     let is_focused = run.spec.options.varies(Variation::Episodes);
     let mut priorities = order::priorities(&run.spec.options, cluster.roles().len());
-    for Found { entry, planned, script } in &plan {
+    let written_entries = if run.spec.is_written { run.spec.written_entries.min(plan.len()) } else { 0 };
+    for (index, Found { entry, planned, script }) in plan.iter().enumerate() {
         // Only the first turn that a name stands for has priority.
         let has_priority =
             priorities.extract_if(.., |wanted| order::is_named(&planned.name, wanted)).count() > 0;
         run.coverage.locked().count(&planned.name, 0);
+        // Steps that someone has written out are all taken, however long that lasts.
+        let must_run = !entry.is_untimed_episode() || (index < written_entries && entry.has_steps());
         entries.push(scheduler::Entry {
             name: &planned.name,
             has_priority,
             is_main: cx.is_mainly_walks() && planned.name == WALK,
             kind: if is_focused && !has_priority { None } else { catalogue::main_kind(*script) },
-            start: if entry.is_untimed_episode() { None } else { Some(Duration::from_millis(entry.at_ms)) },
+            start: if must_run { Some(Duration::from_millis(entry.at_ms)) } else { None },
             recorded: Duration::from_millis(entry.for_ms),
         });
     }
@@ -100,6 +105,7 @@ pub(super) fn run(
     let expects_installation = RareStates { run }.expected().installation;
     let cutoff = run.goals.as_ref().map(GoalWatch::cutoff);
     let mut next_index = 0;
+    let mut left_out = BTreeSet::from_iter(0..written_entries);
     loop {
         upgrade::advance(&mut cx)?;
         if let Some(goals) = &run.goals {
@@ -144,6 +150,7 @@ pub(super) fn run(
         }
         let Some(attack) = role_for(slot.index) else { continue };
         let Found { planned, script, .. } = plan[slot.index];
+        left_out.remove(&slot.index);
         let began = Instant::now();
         cx.with_role(attack.position, |cx| run_one(cx, planned, script, slot))?;
         scheduler.finish(slot, began.elapsed());
@@ -159,6 +166,14 @@ pub(super) fn run(
     cx.remember_failover();
     upgrade::finish(&mut cx)?;
     let mut coverage = run.coverage.locked();
+    if let Some(first) = left_out.pop_first() {
+        let others = match left_out.len() {
+            0 => String::new(),
+            count => format!(" and {}", counted(count, "later one")),
+        };
+        let reason = if cx.elapsed() >= run.timing.time { "the time was over" } else { "it had no turn" };
+        coverage.skipped_faults.push(format!("episode {}{others} ({reason})", plan[first].planned.name));
+    }
     coverage.leaderless_ms =
         cx.failover.longest_leaderless().and_then(|time| time.as_millis().try_into().ok());
     coverage.lowest_rate = clients.lowest_rate();
@@ -227,6 +242,7 @@ fn run_one(
         conditions,
         steps,
         walk_length,
+        steps_ns: std::mem::take(&mut cx.steps_ns),
         seed,
         from_ns,
         until_ns: run.session.now_ns(),

@@ -1,15 +1,14 @@
 //! Replaces a node that a run has lost, so that its search can go on.
 //!
-//! The node is removed from the cluster and added again with an empty data directory, as an operator would do it. Only
-//! that is safe: a node that merely loses its files has forgotten its votes and its acknowledgements. A system without
-//! such requests therefore ends its run.
+//! The node is removed from the cluster and added again with an empty data directory, as an operator would do it. A system
+//! without such requests ends its run.
 //!
 //! The failure stays among the run's problems. Its files are gone, though, so the night must have seen it before.
 
 use ordeal_client::wire::NodeId;
+use ordeal_cluster::Replacement;
 use ordeal_output::checks::Check;
 use ordeal_plan::FaultKind;
-use ordeal_system::Contact;
 
 use super::context::{Context, Halt, Step};
 use crate::nemesis::action_error::ScheduleError;
@@ -43,17 +42,13 @@ fn replaceable_node(cx: &Context<'_>) -> Option<NodeId> {
 fn replace(cx: &mut Context<'_>, node: NodeId) -> Step {
     let cluster = cx.cluster;
     let supervisor = cluster.supervisor();
-    let admin = cluster.system().admin().ok_or(Halt::NotReached)?;
-    let contact = Contact { members: cluster.lab().members(), deadline: stall_limit(cx.run, cluster) };
     let since_ns = cx.run.session.now_ns();
     if let Some(audit) = &cx.run.audit {
         audit.suspend();
     }
-    supervisor.retire(node);
     supervisor.stop_retired(node);
-    admin.remove(&contact, cx.group, node).map_err(|_| Halt::NotReached)?;
-    admin.add(&contact, cx.group, node, &contact.members[&node]).map_err(|_| Halt::NotReached)?;
-    let proof = supervisor.rejoin(node).map_err(|_| Halt::NotReached)?;
+    let replacement = Replacement { cluster, node, limit: stall_limit(cx.run, cluster) };
+    let proof = replacement.finish().map_err(|_| Halt::NotReached)?;
     supervisor.reinstate(node);
     cx.run.session.checks().miss(Check::Recovery, format!("the run gave up on {node}, and replaced it"));
     cx.log(FaultKind::Members, format!("replace the lost {node}"), since_ns, &proof)

@@ -117,7 +117,7 @@ impl Jobs {
     pub(super) fn of_session(session: &Session<'_>) -> anyhow::Result<Jobs> {
         let system = &*session.system;
         let nodes = session.plan.settings.node_ids();
-        Jobs::new(system, &session.dir, &session.dir.nodes(), &nodes, session.origin)
+        Jobs::new(system, &session.dir, &session.nodes_dir(), &nodes, session.origin)
     }
 
     /// Creates the workload's files in `dir`. `cluster` is the directory of the nodes.

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 use ordeal_base::latch::Latch;
 use ordeal_base::threads::alongside;
 use ordeal_history::{Budget, Verdict};
+use ordeal_output::exit::Cause;
+use ordeal_output::problem::signature::signature;
 use ordeal_results::verdict::histories;
 use ordeal_results::verdict::histories::RunHistory;
 use ordeal_results::verdict::workload::check_alone;
@@ -91,7 +93,8 @@ impl InterimChecker<'_> {
 
     fn announce_violation(&self, kind: String) {
         let run = self.run;
-        let stops = run.spec.guidance.after_failure == AfterFailure::Stop;
+        let is_sought = run.spec.guidance.sought == Some(signature(Cause::NotLinearizable, &kind));
+        let stops = is_sought || run.spec.guidance.after_failure == AfterFailure::Stop;
         let next = if stops { "ends" } else { "continues" };
         let line = format!("violation seen: {kind}; the run {next}, and its summary will explain it");
         if run.monitor.early_violation.set(kind).is_ok() {

@@ -388,6 +388,11 @@ pub fn restore(target: &dyn FaultTarget, plan: &Plan, limit: Duration) -> Option
 /// Returns the next step towards the initial membership, or `None` if it is restored.
 fn next_step(target: &dyn FaultTarget, plan: &Plan) -> Option<Result<Action, NotVerified>> {
     let refuse = |reason: String| Some(Err(NotVerified::new("restore members", reason)));
+    if let Some(cluster) = target.cluster()
+        && !cluster.system().capabilities().admits_spares
+    {
+        return cluster.supervisor().retired().first().map(|&node| Ok(Action::Add { node }));
+    }
     let (first, spare) = (plan.settings.node_ids(), plan.settings.spare());
     let mut views = target.views();
     if let Some(spare) = spare {

@@ -150,6 +150,13 @@ impl FaultDriver<'_> {
             }
             outcome => outcome,
         };
+        // A node that joins again has new files.
+        if let Some(audit) = &run.audit
+            && run.spec.settings().faults.contains(&FaultKind::Members)
+            && !target.system().capabilities().admits_spares
+        {
+            audit.suspend();
+        }
         let over = Latch::new();
         std::thread::scope(|scope| {
             scope.spawn(|| returns.check(&active_faults, &over));
@@ -176,9 +183,8 @@ impl FaultDriver<'_> {
     pub(super) fn restore_members(&self, pending: Option<Pending>) -> anyhow::Result<bool> {
         let Self { run, cluster } = *self;
         // Without spares, an episode always completes its change.
-        if !run.spec.settings().faults.contains(&FaultKind::Members)
-            || !cluster.system().capabilities().admits_spares
-        {
+        let may_be_changed = cluster.system().capabilities().admits_spares || pending.is_some();
+        if !run.spec.settings().faults.contains(&FaultKind::Members) || !may_be_changed {
             return Ok(true);
         }
         if !cluster.supervisor().lost().is_empty() {

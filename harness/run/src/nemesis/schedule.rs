@@ -65,7 +65,9 @@ impl<'a> TimedFaults<'a> {
         log: FaultLog<'a>,
         active_faults: &'a ActiveFaults,
     ) -> Self {
-        let injector = Injector::new(settings.spare(), target, log);
+        let admits_spares =
+            target.cluster().is_none_or(|cluster| cluster.system().capabilities().admits_spares);
+        let injector = Injector::new(if admits_spares { settings.spare() } else { None }, target, log);
         TimedFaults {
             settings,
             entries,

@@ -111,6 +111,9 @@ impl Failovers<'_> {
 
     /// Returns whether no status tells of a membership in which the absent nodes could be more than a minority.
     fn are_all_members(&self) -> bool {
+        if !self.cluster.supervisor().retired().is_empty() {
+            return false;
+        }
         for view in self.cluster.membership().views().values() {
             let nodes = &self.cluster.role_of(view.node).nodes;
             for group in &view.groups {

@@ -16,6 +16,8 @@ pub struct Guidance {
     pub after_failure: AfterFailure,
     /// The signatures of failures that the night has seen. The run need not prove those again.
     pub known_failures: Vec<String>,
+    /// The signature of the failure that a replay looks for. The run ends as soon as that shows.
+    pub sought: Option<String>,
     /// Classes of events at which the run chooses no strike.
     pub avoided_events: Vec<String>,
     pub skipped_replays: SkippedReplays,

@@ -77,6 +77,9 @@ impl RunRequest {
         // A schedule, a list of kinds and a scenario are three ways to choose the faults.
         let has_faults = self.schedule.is_some() || self.faults.is_some() || !self.scenario.is_empty();
         let RunRequest { faults, schedule, scenario, .. } = if has_faults { &self } else { &below }.clone();
+        let mut require = below.require;
+        require.retain(|requirement| !self.require.contains(requirement));
+        require.extend(self.require);
         RunRequest {
             options: self.options.over(below.options),
             faults,
@@ -86,14 +89,14 @@ impl RunRequest {
             check_time: self.check_time.or(below.check_time),
             check_memory: self.check_memory.or(below.check_memory),
             require_ops: self.require_ops.or(below.require_ops),
-            require: [below.require, self.require].concat(),
+            require,
             stop_at_violation: self.stop_at_violation || below.stop_at_violation,
             pcap: self.pcap || below.pcap,
             guidance: self.guidance.or(below.guidance),
         }
     }
 
-    /// Returns the part that affects a run's result although no schedule has it: the checks and the network backend.
+    /// Returns the part that affects a run's result although a stored schedule may lack it: the checks and the network backend.
     #[must_use]
     pub fn unscheduled(&self) -> RunRequest {
         RunRequest {
@@ -117,18 +120,21 @@ impl RunRequest {
 
     /// Reads its schedule and fills in the defaults that depend on no system. `store` is the directory of runs.
     pub fn load(&self, store: PathBuf) -> Result<LoadedRequest, Failure> {
+        let schedule = self.schedule.as_deref().map(ScheduleFile::read).transpose()?;
+        let written = schedule.as_ref().map(|file| file.request.clone()).unwrap_or_default();
+        let all = self.clone().over(written);
         Ok(LoadedRequest {
             flags: self.options.clone(),
-            schedule: self.schedule.as_deref().map(ScheduleFile::read).transpose()?,
+            schedule,
             faults: self.faults.unwrap_or(FaultSelection::ALL),
             checks: Checks {
-                budget: self.budget(),
-                require_ops: self.require_ops,
-                require: self.require.clone(),
-                stop_at_violation: self.stop_at_violation,
+                budget: all.budget(),
+                require_ops: all.require_ops,
+                require: all.require,
+                stop_at_violation: all.stop_at_violation,
             },
-            environment: Environment { store, net: self.net.unwrap_or_default(), pcap: self.pcap },
-            guidance: self.guidance.clone().unwrap_or_default(),
+            environment: Environment { store, net: all.net.unwrap_or_default(), pcap: all.pcap },
+            guidance: all.guidance.unwrap_or_default(),
         })
     }
 }

@@ -129,10 +129,9 @@ impl FileAdapter {
             _ if kind.is_of_groups() => "built-in store only",
             _ if is_opt_in && !wanted.names_family(kind) => "only if named in --faults",
             _ if kind.is_change() && !is_declared => "not in the system file's [admin] or `faults`",
-            FaultKind::Members if !options.runs_episodes() => {
-                "only the episode `reconfigure` changes these members"
-            }
-            FaultKind::Transfer if !options.runs_episodes() && !wanted.names_family(kind) => {
+            FaultKind::Members | FaultKind::Transfer
+                if !options.runs_episodes() && !wanted.names_family(kind) =>
+            {
                 "only if named in --faults"
             }
             FaultKind::Damage if self.system.damaged_endings().is_empty() => {

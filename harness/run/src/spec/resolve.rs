@@ -18,7 +18,7 @@ use ordeal_output::progress::say;
 use ordeal_plan::entry::kinds_of;
 use ordeal_plan::injectable::Topology;
 use ordeal_plan::shared_slots::share_slots;
-use ordeal_plan::timing::{repeated, rescale};
+use ordeal_plan::timing::{close_open_ends, repeated, rescale};
 use ordeal_plan::validate::{check_nodes, check_parameters};
 use ordeal_plan::{
     Entry, Fault, FaultKind, FaultSelection, Goal, KindSet, LeftOut, Options, Settings, Start, Strategy,
@@ -76,6 +76,7 @@ impl LoadedRequest {
         let has_given_rate = options.rate.is_some();
         resolve_time_limit(&mut options)?;
         let mut options = adapter.complete(options)?;
+        close_open_ends(written.as_deref_mut().unwrap_or_default(), options.settings().time_ms);
         // The run stores the rounds that it executed.
         if options.repeat.take() == Some(true) {
             let hint = "--repeat repeats the faults of a schedule\nhint: add --schedule FILE";

@@ -6,12 +6,17 @@ use anyhow::anyhow;
 use ordeal_output::exit::Cause;
 use ordeal_output::failure::Failure;
 use ordeal_output::progress::say;
+use ordeal_plan::run_setting::RunSetting;
 use ordeal_plan::{Entry, NodeNames, Options, Schedule, shadowed_names};
 use ordeal_system::Capabilities;
+
+use crate::request::RunRequest;
 
 /// A schedule whose settings have been parsed.
 pub struct ScheduleFile {
     pub(super) options: Options,
+    /// The settings that are no part of a plan.
+    pub(crate) request: RunRequest,
     path: PathBuf,
     text: String,
 }
@@ -42,7 +47,15 @@ impl ScheduleFile {
         {
             *name = found.display().to_string();
         }
-        Ok(ScheduleFile { options, path: path.to_owned(), text })
+        // They describe that file, and not the run that is made from it.
+        options.finding = None;
+        options.recurs = None;
+        let mut request = RunRequest::default();
+        for setting in &options.run_settings {
+            let own = request_of(setting).map_err(|error| invalid(path, &format!("`{setting}`: {error}")))?;
+            request = own.over(request);
+        }
+        Ok(ScheduleFile { options, request, path: path.to_owned(), text })
     }
 
     /// Parses the faults.
@@ -70,6 +83,16 @@ impl ScheduleFile {
             Ok(parsed) => Ok(parsed.entries),
             Err(error) => Err(invalid(&self.path, &error.to_string())),
         }
+    }
+}
+
+fn request_of(RunSetting { name, value }: &RunSetting) -> anyhow::Result<RunRequest> {
+    let is_switch = ["pcap", "stop-at-violation"].contains(&name.as_str());
+    match value.as_str() {
+        "true" if is_switch => RunRequest::parse(&[format!("--{name}")]),
+        "false" if is_switch => Ok(RunRequest::default()),
+        _ if is_switch => Err(anyhow!("expected true or false")),
+        _ => RunRequest::parse(&[format!("--{name}={value}")]),
     }
 }
 

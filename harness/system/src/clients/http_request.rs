@@ -1,7 +1,5 @@
 //! An HTTP/1.1 request of a probe or a built-in client, and its text.
 
-use std::net::SocketAddr;
-
 use anyhow::ensure;
 
 /// A request whose method and headers cannot break its framing.
@@ -53,9 +51,9 @@ impl HttpRequest {
         self.method == "HEAD"
     }
 
-    pub(crate) fn encode(&self, host: SocketAddr) -> String {
+    pub(crate) fn encode(&self, host: String) -> String {
         let body = self.body.as_deref().unwrap_or_default();
-        let mut defaults = vec![("Host", host.to_string())];
+        let mut defaults = vec![("Host", host)];
         if self.body.is_some() {
             defaults.push(("Content-Type", "application/json".to_owned()));
         }
@@ -87,7 +85,7 @@ mod tests {
     use super::*;
 
     fn text(request: &HttpRequest) -> String {
-        request.encode(([10, 0, 0, 1], 80).into()).replace("\r\n", "|")
+        request.encode("10.0.0.1:80".to_owned()).replace("\r\n", "|")
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A TCP connection whose reads share one deadline, and a minimal HTTP/1.1 exchange on top of it.
+//! A connection whose reads share one deadline, and a minimal HTTP/1.1 exchange on top of it.
 //!
 //! General HTTP clients pool connections and resend requests. A test client must know whether a request was
 //! sent and must never send it twice. It also needs one deadline for a whole exchange, on the same socket type as the
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::TcpKeepalive;
 
 use super::http_request::HttpRequest;
 
@@ -27,8 +27,8 @@ pub(crate) struct Timed<R> {
     pub(crate) deadline: Instant,
 }
 
-/// A buffered TCP connection with a deadline.
-pub(crate) struct Socket(BufReader<Timed<TcpStream>>);
+/// A buffered TCP or Unix connection with a deadline.
+pub(crate) struct Socket(BufReader<Timed<socket2::Socket>>);
 
 /// The status and framing of an HTTP response.
 struct Head {
@@ -39,10 +39,14 @@ struct Head {
 
 impl Socket {
     pub(crate) fn connect(address: SocketAddr, deadline: Instant) -> io::Result<Socket> {
-        let timeout = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-        let inner = TcpStream::connect_timeout(&address, timeout)?;
-        inner.set_nodelay(true)?;
-        inner.set_write_timeout(Some(timeout))?;
+        let stream = TcpStream::connect_timeout(&address, time_until(deadline))?;
+        stream.set_nodelay(true)?;
+        Socket::of(stream.into(), deadline)
+    }
+
+    /// Takes a socket that is connected.
+    pub(crate) fn of(inner: socket2::Socket, deadline: Instant) -> io::Result<Socket> {
+        inner.set_write_timeout(Some(time_until(deadline)))?;
         Ok(Socket(BufReader::new(Timed { inner, deadline })))
     }
 
@@ -68,7 +72,7 @@ impl Socket {
     /// Makes a connection on which nothing is sent notice that its peer has vanished.
     pub(crate) fn keep_alive(&self) -> io::Result<()> {
         let probes = TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_TIME);
-        SockRef::from(&self.0.get_ref().inner).set_tcp_keepalive(&probes)
+        self.0.get_ref().inner.set_tcp_keepalive(&probes)
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -124,7 +128,8 @@ impl Socket {
     }
 
     fn http_head(&mut self, request: &HttpRequest) -> anyhow::Result<Head> {
-        let host = self.0.get_ref().inner.peer_addr()?;
+        let address = self.0.get_ref().inner.peer_addr()?.as_socket();
+        let host = address.map_or("localhost".to_owned(), |address| address.to_string());
         self.send(request.encode(host).as_bytes())?;
         loop {
             let head = self.next_head()?;
@@ -165,6 +170,11 @@ pub(crate) fn read_line(reader: &mut impl BufRead) -> io::Result<String> {
         _ if length < MESSAGE_BYTES_MAX => Err(closed()),
         _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a line is longer than 16 MiB")),
     }
+}
+
+/// A timeout of zero would be refused.
+fn time_until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
 }
 
 fn closed() -> io::Error {

@@ -31,6 +31,7 @@ use self::project::Project;
 use self::service::Service;
 use self::size::Size;
 use self::values::{Object, object, strings};
+use self::variables::RequiredVariable;
 use crate::file::schema::SystemFile;
 use crate::file::secrets::DECLARED;
 use crate::printable;
@@ -64,6 +65,18 @@ pub(crate) fn load(path: &Path, set: &[String]) -> anyhow::Result<(SystemFile, P
     let mut file = SystemFile::parse(&translate(&project, &mut services)?, &project.files.text)?;
     file.warnings = notes::warnings(&project, &services);
     Ok((file, project.files.dir))
+}
+
+/// Returns whether a compose file lacks variables that it had when it was translated with `description`, which lists the
+/// unset ones.
+pub(crate) fn has_lost_variables(path: &Path, set: &[String], description: &str) -> bool {
+    let project = match Project::load(path, set) {
+        Ok(project) => project,
+        Err(error) => return error.is::<RequiredVariable>(),
+    };
+    let is_as_before =
+        read_services(&project).is_ok_and(|services| notes::description(&project, &services) == description);
+    !is_as_before && !project.variables.unset().is_empty()
 }
 
 /// Reads the services whose profiles are active.

@@ -89,6 +89,7 @@ impl Mounts {
             return Ok(());
         } else if let Some(variable) = declared["environment"].as_str() {
             project.variables.value(variable)?.with_context(|| {
+                project.variables.note_unset(variable);
                 let variable = printable(variable);
                 format!("{label} needs the variable {variable}\nhint: add --set {variable}=VALUE")
             })?

@@ -19,6 +19,14 @@ const FILE_COST_BYTES: usize = 1 << 10;
 
 pub(super) type Pairs = BTreeMap<String, String>;
 
+/// The error of `${NAME:?REASON}`.
+#[derive(Debug, thiserror::Error)]
+#[error("the variable {name} is required: {reason}\nhint: add --set {name}=VALUE")]
+pub(super) struct RequiredVariable {
+    name: String,
+    reason: String,
+}
+
 /// The values of `--set`, then those of the environment, then those of `.env`.
 #[derive(Default)]
 pub(super) struct Variables {
@@ -251,7 +259,7 @@ impl Variables {
             (Some(("-", text)), None) | (Some(("+", text)), Some(_)) => other(text),
             (Some(("+", _)), None) => Ok(String::new()),
             (Some(("?", text)), None) => {
-                bail!("the variable {name} is required: {}\nhint: add --set {name}=VALUE", printable(text))
+                bail!(RequiredVariable { name: name.to_owned(), reason: printable(text) })
             }
             _ => bail!("`${{{}}}` is not valid\nhint: write `$$` for a dollar sign", printable(inner)),
         }

@@ -77,7 +77,7 @@ impl Admin<'_> {
         ensure!(peers.contains_key(&target), "{target} is not in this cluster");
         let (deadline, mut last) = (Instant::now() + limit, anyhow!("no time was left"));
         let is_visible = || is_done.is_some_and(|is_done| is_done());
-        for fallback in peers.keys().copied().filter(|&node| node != target).cycle() {
+        for (attempt, other) in peers.keys().copied().filter(|&node| node != target).cycle().enumerate() {
             if is_visible() {
                 return Ok(());
             }
@@ -85,7 +85,11 @@ impl Admin<'_> {
                 break;
             }
             let leader = peers.keys().copied().find(|&node| self.leads(node));
-            let node = leader.unwrap_or(fallback);
+            // A leader may refuse a change that concerns itself, which another node then accepts.
+            let node = match leader {
+                Some(leader) if leader != target || attempt.is_multiple_of(2) => leader,
+                _ => other,
+            };
             let mut scope = self.variables.scope_about(target, hosts, node);
             if let Some(Ok(reply)) = self
                 .file
@@ -183,8 +187,27 @@ impl Admin<'_> {
 }
 
 impl ClusterAdmin for ExternalSystem {
+    fn changes_members(&self) -> bool {
+        self.file.admin.remove.is_some()
+    }
+
     fn add(&self, contact: &Contact, _group: u32, node: NodeId, _address: &str) -> Result<(), String> {
+        // Without such a request, the node asks by itself once it has started.
+        if self.file.admin.add.is_none() {
+            return Ok(());
+        }
         self.administration().change_members(node, true, contact.deadline)
+    }
+
+    fn await_member(&self, contact: &Contact, node: NodeId) -> Result<(), String> {
+        let deadline = Instant::now() + contact.deadline;
+        while self.file.admin.add.is_none() && self.administration().is_member(node) != Some(true) {
+            if Instant::now() >= deadline {
+                return Err("it has started, but the others do not count it as a member".to_owned());
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
     }
 
     fn remove(&self, contact: &Contact, _group: u32, node: NodeId) -> Result<(), String> {

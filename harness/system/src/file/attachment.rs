@@ -1,18 +1,22 @@
 //! The cluster to which a system file is bound.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 
 use anyhow::Context;
+use ordeal_client::wire::NodeId;
 
 use super::template::Hosts;
 
-/// Both fields are set when the first node is prepared. Until then, templates are checked on an imaginary cluster.
+/// The fields are set when the nodes are prepared. Until then, templates are checked on an imaginary cluster.
 #[derive(Debug, Default)]
 pub(super) struct Attachment {
     pub(super) hosts: OnceLock<Hosts>,
     /// The directory of the nodes.
     pub(super) cluster_dir: OnceLock<PathBuf>,
+    /// The network namespace of each node.
+    pub(super) namespaces: Mutex<BTreeMap<NodeId, PathBuf>>,
 }
 
 impl Attachment {

@@ -7,6 +7,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_lab::machine::Entry;
 
 use super::template::{Hosts, MissingProgram};
+use super::template_error::TemplateError;
 use super::{ExternalSystem, PROBE_TIMEOUT, admin, expansion, hosts_of, jobs, states, version};
 use crate::Place;
 
@@ -39,12 +40,12 @@ impl DryRun<'_> {
         for node in nodes {
             let place = Place { joins: node != NodeId(1), ..sample_place(node) };
             self.dry_run_node(&place, &mut |key, error| {
-                errors
-                    .extend(error.map(|error| self.system.layout.table(node).in_context(error.context(key))));
+                let table = self.system.layout.table(node);
+                errors.extend(error.map(|error| table.in_context(self.locate(error, &table.role, key))));
             });
         }
         let mut note = |key: &'static str, error: Option<anyhow::Error>| {
-            errors.extend(error.map(|error| error.context(key)));
+            errors.extend(error.map(|error| self.locate(error, "", key)));
         };
         file.workload
             .keys()
@@ -68,6 +69,14 @@ impl DryRun<'_> {
         note("`opt_in_faults`", self.system.definition().opt_in_faults().err());
         note("[defaults]", self.system.definition().defaults(None).err());
         errors
+    }
+
+    /// Names the key that an error is about, given as in a message, and points at the line under that key.
+    fn locate(&self, mut error: anyhow::Error, role: &str, key: &'static str) -> anyhow::Error {
+        if let Some(template) = error.downcast_mut::<TemplateError>() {
+            template.narrow(&self.system.file.text, role, key.trim_matches(['[', ']', '`']));
+        }
+        error.context(key)
     }
 
     fn dry_run_node(&self, place: &Place, note: &mut dyn FnMut(&'static str, Option<anyhow::Error>)) {

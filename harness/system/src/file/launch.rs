@@ -143,6 +143,14 @@ impl Programs<'_> {
         file.process.iter().filter(|_| file.image.is_none()).map(of).collect()
     }
 
+    /// Returns a process with the files, the directory and the environment of a node's main one.
+    pub(super) fn beside(&self, place: &Place, words: &[String]) -> anyhow::Result<NodeProcess> {
+        if self.images.image_of(place.node).is_some() {
+            return self.exec_process(place.node, words);
+        }
+        self.beside_main(place, command_of(words)?)
+    }
+
     /// Returns a process that runs in the main container of a node.
     pub(super) fn exec_process(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
         let place = self.place_of(node)?;
@@ -154,7 +162,8 @@ impl Programs<'_> {
 
     /// Gives a command the machine, the directory and the environment of a node that runs no image.
     pub(super) fn beside_main(&self, place: &Place, mut command: Command) -> anyhow::Result<NodeProcess> {
-        let main = self.node_processes(place, false)?.swap_remove(0);
+        let running = self.system.version_of(place.node).programs();
+        let main = running.node_processes(place, false)?.swap_remove(0);
         command.envs(main.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
         if let Some(dir) = main.command.get_current_dir() {
             command.current_dir(dir);

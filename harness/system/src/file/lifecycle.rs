@@ -6,7 +6,6 @@
 use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use nix::sys::signal::Signal;
 use ordeal_client::wire::NodeId;
@@ -45,12 +44,7 @@ impl Hosting for ExternalSystem {
     }
 
     fn process_beside(&self, place: &Place, words: &[String]) -> anyhow::Result<Option<NodeProcess>> {
-        if self.images().image_of(place.node).is_some() {
-            return self.programs().exec_process(place.node, words).map(Some);
-        }
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]);
-        self.programs().beside_main(place, command).map(Some)
+        self.programs().beside(place, words).map(Some)
     }
 }
 
@@ -65,8 +59,8 @@ impl Provisioning for ExternalSystem {
         self.shared.speed()
     }
 
-    fn attach(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
-        self.bind_to_cluster(place, dir)
+    fn attach(&self, place: &Place, dir: &Path, namespace: Option<PathBuf>) -> anyhow::Result<()> {
+        self.bind_to_cluster(place, dir, namespace)
     }
 
     fn place_of(&self, node: NodeId) -> anyhow::Result<Place> {

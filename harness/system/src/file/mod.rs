@@ -49,6 +49,7 @@ pub(crate) mod source;
 pub mod states;
 mod status;
 pub(crate) mod template;
+mod template_error;
 mod upgrade;
 mod variables;
 mod version;
@@ -65,6 +66,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use ordeal_base::text::printable;
+use ordeal_base::threads::Lock;
 use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::image::Image;
@@ -89,7 +91,7 @@ use self::launch::Programs;
 use self::node_files::NodeFiles;
 pub use self::node_files::write_all;
 use self::output::Output;
-use self::probe::Prober;
+use self::probe::{Prober, Site};
 use self::reconfigure::Reconfiguration;
 pub use self::relocation::relocate;
 pub use self::roles::Condition;
@@ -260,6 +262,23 @@ impl ExternalSystem {
         self.declarations().summary()
     }
 
+    /// Returns whether this is the translation of the compose file `name`, which now lacks some of its variables.
+    pub fn has_variables_missing_in(&self, name: &str, set: &[String]) -> bool {
+        let is_system_file =
+            ExternalSystem::load(name, set).is_ok_and(|today| !today.definition().is_compose());
+        !is_system_file && crate::compose::has_lost_variables(Path::new(name), set, &self.file.description)
+    }
+
+    /// Returns whether another has the same settings in effect, wherever its files lie.
+    pub fn has_settings_of(&self, other: &ExternalSystem) -> bool {
+        let settings = |system: &ExternalSystem| {
+            let mut table = system.stored_table().ok()?;
+            table.retain(|key, _| !["here", "digests"].contains(&key));
+            Some(table)
+        };
+        settings(self) == settings(other)
+    }
+
     /// Returns whether any node looks as if it reports the end of set-up.
     pub fn mentions_setup(&self) -> bool {
         setup_report::mentions_setup(self)
@@ -394,6 +413,7 @@ impl ExternalSystem {
     fn variables(&self) -> Variables<'_> {
         Variables {
             layout: &self.layout,
+            attachment: &self.attachment,
             here: &self.here,
             version: &self.version,
             captures: self.captures(),
@@ -422,6 +442,7 @@ impl ExternalSystem {
             attachment: &self.attachment,
             programs: self.programs(),
             clients: self.clients(),
+            command_site: Site::Host,
         }
     }
 
@@ -452,8 +473,7 @@ impl ExternalSystem {
             layout: &self.layout,
             attachment: &self.attachment,
             variables: self.variables(),
-            programs: self.programs(),
-            prober: self.prober(),
+            prober: Prober { command_site: Site::Node, ..self.prober() },
         }
     }
 
@@ -508,8 +528,11 @@ impl ExternalSystem {
         Ok(table)
     }
 
-    /// Binds the system to a cluster, given any node's place. External clients will log into `dir`.
-    fn bind_to_cluster(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
+    /// Binds the system to a cluster, given a node's place and network. External clients will log into `dir`.
+    fn bind_to_cluster(&self, place: &Place, dir: &Path, namespace: Option<PathBuf>) -> anyhow::Result<()> {
+        if let Some(namespace) = &namespace {
+            self.attachment.namespaces.locked().insert(place.node, namespace.clone());
+        }
         let (hosts, absolute) = (hosts_of(place)?, std::path::absolute(dir)?);
         if self.definition().has_machines() {
             publish_names(&names::host_lines(&self.layout, &hosts), &dir.join("hosts"))?;
@@ -528,7 +551,7 @@ impl ExternalSystem {
                 system.shared.log.get_or_init(|| Arc::clone(&log));
             }
         }
-        self.previous().map_or(Ok(()), |previous| previous.bind_to_cluster(place, dir))
+        self.previous().map_or(Ok(()), |previous| previous.bind_to_cluster(place, dir, namespace))
     }
 
     /// Makes client processes and commands run at the speed of the nodes.
@@ -665,7 +688,7 @@ impl System for ExternalSystem {
     }
 
     fn diagnostics(&self, access: &NodeAccess) -> Vec<Diagnostic> {
-        self.diagnosis().run_diagnostics(access)
+        self.diagnosis().run_diagnostics(access.node)
     }
 
     fn assumes_bounded_drift(&self) -> bool {

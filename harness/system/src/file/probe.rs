@@ -1,23 +1,28 @@
-//! A question or request to one node: a TCP exchange, an HTTP request, a command, a request to the client process,
+//! A question or request to one node: an exchange on a socket, an HTTP request, a command, a request to the client process,
 //! or a search of the node's log. Probes and admin steps have this one form.
 
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use ordeal_base::threads::Lock;
 use ordeal_client::wire::NodeId;
+use ordeal_lab::sandbox::command::Launch;
 use ordeal_output::secrets;
 use ordeal_output::secrets::Foreign;
 use regex_lite::Regex;
 use serde_json::Value as Json;
+use socket2::{Domain, Type};
 
 use super::attachment::Attachment;
 use super::child;
 use super::clients::Clients;
-use super::launch::Programs;
+use super::launch::{NodeProcess, Programs};
+use super::output::Output;
 use super::probe_spec::{Expected, Probe};
 use super::roles::Layout;
 use super::schema::{Builtin, SystemFile};
@@ -43,7 +48,7 @@ pub(super) struct Reply {
 impl Probe {
     /// Renders the templates without contacting a node. Returns the names of the groups of `expect`.
     pub(super) fn dry_run(&self, scope: &Scope<'_>) -> anyhow::Result<Vec<String>> {
-        for template in [&self.send, &self.body].into_iter().flatten() {
+        for template in [&self.send, &self.body, &self.socket].into_iter().flatten() {
             scope.render(template)?;
         }
         self.http_request(scope, None)?;
@@ -52,7 +57,12 @@ impl Probe {
         }
         let expect = self.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         self.command.iter().try_for_each(|argv| scope.command(argv, &BTreeMap::new()).map(drop))?;
-        self.exec.iter().try_for_each(|argv| scope.words(argv).map(drop))?;
+        if let Some(argv) = &self.exec {
+            match scope.file.image {
+                Some(_) => _ = scope.words(argv)?,
+                None => _ = scope.command(argv, &BTreeMap::new())?,
+            }
+        }
         Ok(expect.iter().flat_map(|regex| regex.capture_names().flatten()).map(str::to_owned).collect())
     }
 
@@ -83,6 +93,14 @@ pub(super) struct Prober<'a> {
     pub(super) attachment: &'a Attachment,
     pub(super) programs: Programs<'a>,
     pub(super) clients: Clients<'a>,
+    pub(super) command_site: Site,
+}
+
+/// Where the `command` of a probe runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Site {
+    Host,
+    Node,
 }
 
 impl Prober<'_> {
@@ -95,24 +113,11 @@ impl Prober<'_> {
         scope: &Scope<'_>,
         timeout: Duration,
     ) -> anyhow::Result<Reply> {
-        self.run_probe_through(&Ok, probe, node, scope, timeout)
-    }
-
-    /// Like [`Self::run_probe`]. `wrap` gives the probe's `command` other surroundings than those of the harness.
-    pub(super) fn run_probe_through(
-        &self,
-        wrap: &dyn Fn(Command) -> anyhow::Result<Command>,
-        probe: &Probe,
-        node: NodeId,
-        scope: &Scope<'_>,
-        timeout: Duration,
-    ) -> anyhow::Result<Reply> {
-        self.exchange(wrap, probe, node, scope, timeout).map_err(secrets::mask_error)
+        self.exchange(probe, node, scope, timeout).map_err(secrets::mask_error)
     }
 
     fn exchange(
         &self,
-        wrap: &dyn Fn(Command) -> anyhow::Result<Command>,
         probe: &Probe,
         node: NodeId,
         scope: &Scope<'_>,
@@ -121,15 +126,8 @@ impl Prober<'_> {
         let timeout = probe.timeout.map_or(timeout, |own| own.0);
         let expect = probe.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         let body = probe.body.as_ref().map(|body| scope.render(body)).transpose()?;
-        let on_host = probe.command.as_ref().map(|argv| wrap(scope.command(argv, &BTreeMap::new())?));
-        let command = on_host.or_else(|| {
-            probe
-                .exec
-                .as_ref()
-                .map(|argv| Ok(self.programs.exec_process(node, &scope.words(argv)?)?.wrapped()))
-        });
-        if let Some(command) = command {
-            let (status, text) = child::output(command?, timeout)?;
+        if let Some(command) = self.command(probe, node, scope)? {
+            let (status, text) = child::output(command, timeout)?;
             return Ok(Reply { text, failure: (!status.success()).then(|| status.to_string()), expect });
         }
         if let Some(function) = &probe.client {
@@ -141,11 +139,7 @@ impl Prober<'_> {
                 expect,
             });
         }
-        let ip =
-            self.layout.ip_of(node, self.attachment.hosts()?).context("the node is not in this cluster")?;
-        let address = SocketAddr::new(ip, scope.file.ports[probe.port()].get());
-        let socket = Socket::connect(address, Instant::now() + timeout);
-        let mut socket = socket.with_context(|| format!("connect to {address}"))?;
+        let (mut socket, address) = self.connect(probe, node, scope, timeout)?;
         if let Some(request) = probe.http_request(scope, body)? {
             let http = self.file.client.builtin.map_or(Socket::exchange as Http, Builtin::http);
             let (status, body) =
@@ -171,6 +165,58 @@ impl Prober<'_> {
             socket.set_deadline(deadline.min(Instant::now() + quiet_time));
         }
         Ok(reply)
+    }
+
+    /// Returns the program of a probe, if it has one.
+    fn command(&self, probe: &Probe, node: NodeId, scope: &Scope<'_>) -> anyhow::Result<Option<Command>> {
+        let Some(argv) = probe.command.as_ref().or(probe.exec.as_ref()) else { return Ok(None) };
+        let has_image = self.layout.file_of(node).image.is_some();
+        if probe.exec.is_some() && has_image {
+            return Ok(Some(self.programs.exec_process(node, &scope.words(argv)?)?.wrapped()));
+        }
+        let command = scope.command(argv, &BTreeMap::new())?;
+        if probe.command.is_some() && self.command_site == Site::Host {
+            return Ok(Some(command));
+        }
+        let process = match has_image {
+            // A container lacks the host's programs, so it only lends its network.
+            true => NodeProcess { command, machine: None, non_root: false },
+            false => self.programs.beside_main(&self.programs.place_of(node)?, command)?,
+        };
+        let namespace = self.attachment.namespaces.locked().get(&node).cloned();
+        Ok(Some(Launch { namespace: namespace.as_deref(), ..process.launch() }.wrap(&process.command)))
+    }
+
+    /// Connects to the port or the Unix socket of a probe. Also returns its address, for messages.
+    fn connect(
+        &self,
+        probe: &Probe,
+        node: NodeId,
+        scope: &Scope<'_>,
+        timeout: Duration,
+    ) -> anyhow::Result<(Socket, String)> {
+        let deadline = Instant::now() + timeout;
+        if let Some(template) = &probe.socket {
+            let path = scope.render(template)?;
+            return Ok((Socket::of(self.connect_inside(node, &path, timeout)?, deadline)?, path));
+        }
+        let ip =
+            self.layout.ip_of(node, self.attachment.hosts()?).context("the node is not in this cluster")?;
+        let address = SocketAddr::new(ip, scope.file.ports[probe.port()].get());
+        let socket = Socket::connect(address, deadline).with_context(|| format!("connect to {address}"))?;
+        Ok((socket, address.to_string()))
+    }
+
+    fn connect_inside(&self, node: NodeId, path: &str, timeout: Duration) -> anyhow::Result<socket2::Socket> {
+        let socket = socket2::Socket::new(Domain::UNIX, Type::STREAM, None)?;
+        let process = self.programs.beside(&self.programs.place_of(node)?, &[path.to_owned()])?;
+        let mut command = Launch { connects: true, ..process.launch() }.wrap(&process.command);
+        command.stdin(OwnedFd::from(socket.try_clone()?));
+        let log = Output::new()?;
+        let status = child::wait(&mut command, &log, timeout, &|| Ok(()))
+            .with_context(|| format!("connect to the socket {path}"))?;
+        ensure!(status.success(), "{}", log.end().masked().trim().trim_start_matches("ordeal lab-exec: "));
+        Ok(socket)
     }
 }
 

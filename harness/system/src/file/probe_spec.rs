@@ -17,6 +17,8 @@ use super::schema::{Argv, Pattern, Scalar, SystemFile, Timeout};
 #[serde(deny_unknown_fields)]
 pub(crate) struct Probe {
     pub(super) port: Option<String>,
+    /// The path of a Unix socket in the node, in place of a port.
+    pub(super) socket: Option<String>,
     pub(super) send: Option<String>,
     pub(super) http: Option<String>,
     pub(super) method: Option<String>,
@@ -24,7 +26,7 @@ pub(crate) struct Probe {
     pub(super) headers: BTreeMap<String, Scalar>,
     pub(super) body: Option<String>,
     pub(super) command: Option<Argv>,
-    /// A command in the node's container.
+    /// A command inside the node.
     pub(super) exec: Option<Argv>,
     pub(super) client: Option<String>,
     pub(super) log: Option<Expected>,
@@ -41,7 +43,8 @@ impl Probe {
 
     /// Returns whether it has no keys, and so only connects to the client port.
     pub(super) fn is_empty(&self) -> bool {
-        self.requests() == 0 && self.log.is_none() && self.port.is_none() && self.expect.is_none()
+        let names_target = self.port.is_some() || self.socket.is_some();
+        self.requests() == 0 && self.log.is_none() && !names_target && self.expect.is_none()
     }
 
     pub(super) fn validate(&self, file: &SystemFile) -> anyhow::Result<()> {
@@ -67,9 +70,14 @@ impl Probe {
             self.http.as_ref().is_none_or(|path| path.starts_with('/')),
             "`http` is a path, like /health"
         );
-        ensure!(self.exec.is_none() || file.image.is_some(), "`exec` needs an `image`");
         let is_local =
             self.command.is_some() || self.exec.is_some() || self.client.is_some() || self.log.is_some();
+        if let Some(path) = &self.socket {
+            ensure!(self.port.is_none(), "use only one of port and socket");
+            ensure!(!is_local, "`socket` goes with `send` or `http`");
+            ensure!(!path.is_empty(), "`socket` is a path in the node, like \"ctl.sock\"");
+            return Ok(());
+        }
         ensure!(
             file.ports.contains_key(self.port()) || self.is_empty() || (is_local && self.port.is_none()),
             "port {:?} is not declared in [ports]",
@@ -135,13 +143,17 @@ pub(crate) struct Steps(pub(super) Vec<Probe>);
 impl AdminSpec {
     /// Returns the fault kinds that it makes possible.
     pub(super) fn faults(&self) -> impl Iterator<Item = &'static str> {
-        [self.add.as_ref().map(|_| "members"), self.transfer.as_ref().map(|_| "transfer")]
+        [self.remove.as_ref().map(|_| "members"), self.transfer.as_ref().map(|_| "transfer")]
             .into_iter()
             .flatten()
     }
 
     pub(super) fn validate(&self, file: &SystemFile) -> anyhow::Result<()> {
-        ensure!(self.add.is_some() == self.remove.is_some(), "`add` and `remove` need each other");
+        ensure!(self.add.is_none() || self.remove.is_some(), "`add` needs `remove`");
+        ensure!(
+            self.remove.is_none() || self.add.is_some() || self.member.is_some(),
+            "`remove` needs `add`, or else `member` to show that a node has joined by itself"
+        );
         ensure!(self.transfer.is_none() || file.leader.is_some(), "`transfer` needs a [leader] probe");
         self.member.iter().try_for_each(|probe| probe.validate_as_request(file)).context("`member`")?;
         self.changes().try_for_each(|(name, steps)| steps.validate(file).with_context(|| format!("`{name}`")))

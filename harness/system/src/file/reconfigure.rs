@@ -49,7 +49,7 @@ impl Reconfiguration<'_> {
             |&node: &NodeId| self.system.layout.table(node).role == stored.layout.table(node).role;
         ensure!(
             self.system.layout.size() == stored.layout.size() && nodes.iter().all(has_same_role),
-            "the cluster in {} has other nodes or roles\nhint: leave out --system, or name another --dir",
+            "the cluster in {} has other nodes or roles\nhint: undo that change of the system file, or name another --dir",
             dir.display()
         );
         // 1. A parameter that is not assigned returns to its default, which the user may not expect.

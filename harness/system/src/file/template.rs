@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use ordeal_client::wire::NodeId;
 use regex_lite::Regex;
 use upon::{Engine, Value};
@@ -15,6 +15,7 @@ use upon::{Engine, Value};
 use super::engine::{engine, has_tags};
 use super::expansion;
 use super::schema::{Argument, Argv, Scalar, SystemFile};
+use super::template_error::TemplateError;
 
 /// Debian installs some servers outside an ordinary user's `PATH`.
 const SYSTEM_PATH: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
@@ -106,10 +107,8 @@ impl<'a> Scope<'a> {
             _ => upon::fmt::default(out, value),
         });
         Regex::new(&self.render_with(engine, template)?).map_err(|error| {
-            let line = self.line_of(&[template]);
-            anyhow!(
-                "{line}invalid regular expression: {error}\nhint: a backslash makes a character match itself"
-            )
+            let hint = "hint: a backslash makes a character match itself";
+            self.error_at(&[template], format!("invalid regular expression: {error}\n{hint}"))
         })
     }
 
@@ -172,11 +171,12 @@ impl<'a> Scope<'a> {
         let variables = Value::Map(self.variables.clone());
         expansion::render(engine, template, &variables).map_err(|error| match error {
             expansion::Error::Invalid(error) => self.explain(template, &error),
-            expansion::Error::Limit(limit) => anyhow!(
-                "{}{limit}: {}\nhint: use fewer loops within loops, and let an [[init]] step generate a large file",
-                self.line_of(&[template.trim_start().lines().next().unwrap_or_default()]),
-                super::excerpt(template)
-            ),
+            expansion::Error::Limit(limit) => {
+                let hint =
+                    "hint: use fewer loops within loops, and let an [[init]] step generate a large file";
+                let first_line = template.trim_start().lines().next().unwrap_or_default();
+                self.error_at(&[first_line], format!("{limit}: {}\n{hint}", super::excerpt(template)))
+            }
         })
     }
 
@@ -195,20 +195,13 @@ impl<'a> Scope<'a> {
                 format!("the variables here are {names}; the filters are eq, at_least, add, mul and div")
             }
         };
-        anyhow!(
-            "{}{error}: {} in {}\nhint: {hint}",
-            self.line_of(&[source.trim(), &word]),
-            super::excerpt(&word),
-            super::excerpt(source)
-        )
+        let message =
+            format!("{error}: {} in {}\nhint: {hint}", super::excerpt(&word), super::excerpt(source));
+        self.error_at(&[source.trim(), &word], message)
     }
 
-    /// Returns `line N: ` for the first of these texts that occurs in the file outside of comments.
-    fn line_of(&self, texts: &[&str]) -> String {
-        let has = |line: &str, text: &str| !line.trim_start().starts_with('#') && line.contains(text);
-        let find = |text: &&str| self.file.text.lines().position(|line| has(line, text));
-        let index = texts.iter().filter(|text| !text.is_empty()).find_map(find);
-        index.map(|index| format!("line {}: ", index + 1)).unwrap_or_default()
+    fn error_at(&self, texts: &[&str], message: String) -> anyhow::Error {
+        TemplateError::new(&self.file.text, texts, message).into()
     }
 
     /// Returns the directories of `path`, then those of `PATH`.

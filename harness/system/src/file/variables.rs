@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use ordeal_client::wire::NodeId;
 use upon::Value;
 
+use super::attachment::Attachment;
 use super::captures::Captures;
 use super::hosts_of;
 use super::roles::Layout;
@@ -18,6 +19,7 @@ use crate::Place;
 #[derive(Clone, Copy)]
 pub(super) struct Variables<'a> {
     pub(super) layout: &'a Layout,
+    pub(super) attachment: &'a Attachment,
     pub(super) here: &'a Path,
     /// The server's version, once it is known.
     pub(super) version: &'a OnceLock<String>,
@@ -27,12 +29,7 @@ pub(super) struct Variables<'a> {
 impl<'a> Variables<'a> {
     pub(super) fn node_scope(&self, place: &Place) -> anyhow::Result<Scope<'a>> {
         let scope = self.scope_before_setup(place.node, &hosts_of(place)?).with("joins", place.joins);
-        Ok(match self.layout.nodes.get(&place.node).map(|node| (&node.data_dir, &node.image)) {
-            Some((Some(dir), _)) => scope.with("dir", dir.as_str()),
-            // Nothing leads from the container to the whole disk.
-            Some((None, Some(_))) => scope,
-            _ => scope.with("dir", std::path::absolute(&place.dir)?.display().to_string()),
-        })
+        Ok(self.with_dir(scope, place.node, &std::path::absolute(&place.dir)?))
     }
 
     /// Returns the variables of a node or a job.
@@ -61,6 +58,8 @@ impl<'a> Variables<'a> {
             let roles = names.map(|role| (role.to_owned(), list(self.layout.hosts_in(role, hosts))));
             scope = scope.with("roles", Value::Map(roles.collect()));
         }
+        let cluster = self.attachment.cluster_dir.get().map_or(Path::new("/"), PathBuf::as_path);
+        scope = self.with_dir(scope, node, &self.layout.data_dir(node, cluster));
         let own = self
             .layout
             .ip_of(node, hosts)
@@ -74,6 +73,16 @@ impl<'a> Variables<'a> {
     pub(super) fn scope_about(&self, target: NodeId, hosts: &Hosts, contact: NodeId) -> Scope<'a> {
         self.scope_at(contact, hosts)
             .with("target", Value::Map(self.describe(target, hosts[&target], contact, hosts)))
+    }
+
+    /// Adds the data directory of a node, as that node sees it. `disk` is its path on the host.
+    fn with_dir(&self, scope: Scope<'a>, node: NodeId, disk: &Path) -> Scope<'a> {
+        match self.layout.nodes.get(&node).map(|node| (&node.data_dir, &node.image)) {
+            Some((Some(dir), _)) => scope.with("dir", dir.as_str()),
+            // Nothing leads from the container to the whole disk.
+            Some((None, Some(_))) => scope,
+            _ => scope.with("dir", disk.display().to_string()),
+        }
     }
 
     /// Returns the fields of a node, as the templates of `viewer` see them.

@@ -11,7 +11,7 @@
 //! | `verdict` | Prints the exit code, the counts and the groups |
 //!
 //! The results are `passed`, `weak`, `refused`, `not-started`, `killed`, `cut-short`, `unknown`, `violation=S`, `crash=S`
-//! and `shrunk`. `hides=S` adds a lesser anomaly, `replay=S` a replay with that crash, and `recurs` a failing replay at speed 1.
+//! and `shrunk`, which may be `measured`. `hides=S` adds a lesser anomaly, `replay=S` a replay with that crash, and `recurs` a failing replay at speed 1.
 
 use std::error::Error;
 use std::path::Path;
@@ -22,6 +22,7 @@ use ordeal_lab::clocks::Speed;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 use ordeal_plan::{Options, Schedule};
+use ordeal_reproduce::shrink::Rate;
 use ordeal_results::artifacts::{RealTimeReplay, Recurrence};
 
 use super::{broken_off, crash, interruption, record, resumed, run, start, violation};
@@ -154,7 +155,9 @@ impl Script {
         }
         let result = if reading.is_shrink {
             schedule.entries.truncate(1);
-            JobResult::Shrink { schedule: words.has("shrunk").then_some(schedule), failures: None, replays }
+            let runs = if words.has("measured") { 4 } else { 0 };
+            let schedule = words.has("shrunk").then_some(schedule);
+            JobResult::Shrink { schedule, rate: Rate { failed: runs, runs }, failures: None, replays }
         } else {
             JobResult::Test { outcome, replays }
         };

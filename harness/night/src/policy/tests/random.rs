@@ -242,7 +242,12 @@ impl World for Wild<'_> {
             let failures = schedule.as_ref().map(|_| run(self.bugs(), 1_000, &SCHEDULE).failures);
             return Process {
                 takes_ms,
-                result: JobResult::Shrink { schedule, failures, replays: self.failing_replays() },
+                result: JobResult::Shrink {
+                    schedule,
+                    rate: Default::default(),
+                    failures,
+                    replays: self.failing_replays(),
+                },
             };
         }
         let mut replays = Vec::new();

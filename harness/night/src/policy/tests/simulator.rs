@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ordeal_base::units::millis;
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 
 use super::{GOAL, broken_off, interruption, resumed, start};
 use crate::outcome::Outcome;
+use crate::policy::jobs::overtime_ms;
 use crate::policy::{Command, CpuTime, Event, JobResult, Night, Stop, Work};
 use crate::record::{ProfileStats, Record, State, is_inconclusive};
 use crate::task::Purpose;
@@ -106,10 +108,14 @@ impl Simulator<'_> {
             match command {
                 Command::Start { job, work } => {
                     assert!(self.started.insert(job.clone()), "{job} is started twice");
-                    assert!(
-                        self.now_ms < self.night.tonight().settings.budget_ms,
-                        "{job} starts after the budget"
-                    );
+                    let settings = &self.night.tonight().settings;
+                    let last_start_ms = match *work {
+                        Work::Shrink { budget, .. } => {
+                            settings.budget_ms + overtime_ms(settings) - millis(budget)
+                        }
+                        Work::Test { .. } => settings.budget_ms,
+                    };
+                    assert!(self.now_ms < last_start_ms, "{job} starts too late");
                     let task = &self.night.jobs.find_mut(&job).unwrap().task;
                     let Process { takes_ms, result } = self.world.process(&task.purpose, &work, task.time_ms);
                     let (purpose, started_ms) = (task.purpose.clone(), self.now_ms);

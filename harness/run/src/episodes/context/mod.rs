@@ -128,6 +128,8 @@ pub struct Context<'a> {
     /// The episode's explicit steps, and those that it has taken.
     pub(super) given: Sequence,
     pub(super) done: Sequence,
+    /// When each step of its walk began.
+    pub(super) steps_ns: Vec<u64>,
     pub(super) conditions: Conditions,
     /// The turns of each activity that `interrupt` has had.
     pub(super) activities: BTreeMap<&'static str, u32>,
@@ -213,6 +215,7 @@ impl<'a> Context<'a> {
             is_custom: false,
             given: Sequence::default(),
             done: Sequence::default(),
+            steps_ns: Vec::new(),
             long_fill_time: Duration::ZERO,
             trap: None,
             role_index,

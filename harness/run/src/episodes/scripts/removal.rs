@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use ordeal_client::wire::NodeId;
+use ordeal_cluster::Replacement;
 use ordeal_output::exit::Cause;
 use ordeal_plan::FaultKind;
 use ordeal_system::Contact;
@@ -55,9 +56,6 @@ impl Removal {
             Some(audit) => audit.suspend(),
             None => {}
         }
-        if !cx.capabilities.admits_spares {
-            cx.cluster.supervisor().retire(node);
-        }
         Removal { node, is_out: false, has_worked: cx.injected.contains(&FaultKind::Members) }
     }
 
@@ -69,7 +67,10 @@ impl Removal {
         let admin = cx.cluster.system().admin().ok_or(Halt::NotReached)?;
         let name = format!("remove {}", self.node);
         let since_ns = cx.run.session.now_ns();
-        self.request(cx, &name, demand, |contact| admin.remove(contact, cx.group, self.node))?;
+        self.request(cx, &name, demand, |contact| match cx.capabilities.admits_spares {
+            true => admin.remove(contact, cx.group, self.node),
+            false => self.replacement(cx, contact.deadline).remove(),
+        })?;
         self.is_out = true;
         cx.log(FaultKind::Members, name, since_ns, "the others no longer count it")
     }
@@ -81,18 +82,18 @@ impl Removal {
         let node = self.node;
         let name = format!("add {node}");
         let joins_empty = !cx.capabilities.admits_spares;
-        if joins_empty {
-            cx.cluster.supervisor().stop_retired(node);
-        }
         let since_ns = cx.run.session.now_ns();
         self.request(cx, &name, demand, |contact| {
-            admin.add(contact, cx.group, node, &contact.members[&node])
+            if !joins_empty {
+                return admin.add(contact, cx.group, node, &contact.members[&node]);
+            }
+            let replacement = self.replacement(cx, contact.deadline);
+            // A join that has failed needs another removal.
+            replacement.remove().and_then(|()| replacement.invite())
         })?;
         let proof = if joins_empty {
-            cx.cluster
-                .supervisor()
-                .rejoin(node)
-                .map_err(|error| ScheduleError::of_step(name.clone(), &error))?
+            let joined = self.replacement(cx, cx.capabilities.start_timeout).join();
+            joined.map_err(|error| ScheduleError::of_step(name.clone(), &error))?
         } else {
             "the leader committed the change".to_owned()
         };
@@ -106,6 +107,10 @@ impl Removal {
         }
         cx.heal()?;
         self.add(cx, Demand::Require)
+    }
+
+    fn replacement<'a>(&self, cx: &Context<'a>, limit: Duration) -> Replacement<'a> {
+        Replacement { cluster: cx.cluster, node: self.node, limit }
     }
 
     fn request(

@@ -18,7 +18,7 @@ use super::super::context::{Context, Halt, Step};
 use super::walk_choice::{Choice, Chooser};
 use super::walk_openings::{self, Opening};
 use super::walk_slowing::is_slowing;
-use super::walker::Walker;
+use super::walker::{Walker, note_left_out};
 
 /// The failover times that a step may need.
 const STEP_FAILOVERS: f64 = 2.0;
@@ -101,6 +101,7 @@ fn explore(cx: &mut Context<'_>, walker: &mut Walker, opening: Option<Opening>) 
             break;
         }
         let Some(choice) = chooser.next(cx, walker) else { break };
+        cx.steps_ns.push(cx.run.session.now_ns());
         walker.perform(cx, &choice)?;
         walker.find_leader(cx);
         chooser.review(cx, walker);
@@ -110,31 +111,47 @@ fn explore(cx: &mut Context<'_>, walker: &mut Walker, opening: Option<Opening>) 
 
 fn replay(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
     let mut mapping = NodeMapping::default();
-    // Without the word `leader`, the steps mean the very nodes that they name.
-    let follows_leader = cx.given.walk.iter().any(|step| step.is_leader);
-    for mut step in cx.given.walk.clone() {
+    let steps = cx.given.walk.clone();
+    // Without the word `leader` or `follower`, the steps mean the very nodes that they name.
+    let follows_leader = steps.iter().any(|step| step.is_leader || step.is_follower);
+    for (position, step) in steps.iter().enumerate() {
         cx.renew();
-        // The node that the last step has taken away on the side returns first. A stored walk has a step for that, under the name it had then.
-        if let Some(old) = walker.replaced
-            && !is_slowing(&step)
-        {
-            let node = mapping.node_of(step.node);
-            if step.verb == Verb::Return && (node == old || !walker.absences.away().contains(&node)) {
-                if follows_leader {
-                    mapping.assign(step.node, old);
-                }
-                walker.perform(cx, &Choice::unarmed(WalkStep { node: old, ..step }))?;
-                continue;
+        cx.steps_ns.push(cx.run.session.now_ns());
+        if let Err(halt) = replay_step(cx, walker, step.clone(), follows_leader.then_some(&mut mapping)) {
+            let reason = format!("the walk ended at step {} of {}", position + 1, steps.len());
+            for later in steps[position + 1..].iter().filter(|later| later.is_fault()) {
+                note_left_out(cx, later, &reason);
             }
-            walker.perform(cx, &Choice::unarmed(WalkStep::new(Verb::Return, old)))?;
+            return Err(halt);
         }
-        walker.find_leader(cx);
-        if follows_leader {
-            step.node = mapping.resolve(&step, cx.leader, &walker.absences.present(cx));
-        }
-        walker.perform(cx, &Choice::unarmed(step))?;
     }
     Ok(())
+}
+
+fn replay_step(
+    cx: &mut Context<'_>,
+    walker: &mut Walker,
+    mut step: WalkStep,
+    mapping: Option<&mut NodeMapping>,
+) -> Step {
+    // The node that the last step has taken away on the side returns first. A stored walk has a step for that, under the name it had then.
+    if let Some(old) = walker.replaced
+        && !is_slowing(&step)
+    {
+        let node = mapping.as_ref().map_or(step.node, |mapping| mapping.node_of(step.node));
+        if step.verb == Verb::Return && (node == old || !walker.absences.away().contains(&node)) {
+            if let Some(mapping) = mapping {
+                mapping.assign(step.node, old);
+            }
+            return walker.perform(cx, &Choice::unarmed(WalkStep { node: old, ..step }));
+        }
+        walker.perform(cx, &Choice::unarmed(WalkStep::new(Verb::Return, old)))?;
+    }
+    walker.find_leader(cx);
+    if let Some(mapping) = mapping {
+        step.node = mapping.resolve(&step, cx.leader, &walker.absences.present(cx));
+    }
+    walker.perform(cx, &Choice::unarmed(step))
 }
 
 /// Returns whether walks are at least a quarter of the plan.

@@ -1,7 +1,7 @@
 //! Performs the steps of a walk, and checks the nodes that have returned.
 //!
 //! A step that does not fit the state of the cluster, such as the return of a node that is there, only waits. Any part of
-//! a walk is therefore a walk too.
+//! a walk is therefore a walk too. If such a step is a written fault, the run reports it as skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -138,7 +138,9 @@ impl Walker {
             self.count_quiet_step(cx);
         }
         // Two degradations never overlap, since undoing one could undo the other. A join may need every node to work.
-        if step.verb == Verb::Degrade || self.absences.removed() == Some(step.node) {
+        let is_degraded = self.degraded.is_some_and(|(node, _)| node == step.node);
+        let restores = is_degraded && step.verb == Verb::Return && !self.absences.away().contains(&step.node);
+        if step.verb == Verb::Degrade || self.absences.removed() == Some(step.node) || restores {
             self.end_degradation(cx)?;
             self.end_slowing(cx)?;
         }
@@ -148,6 +150,12 @@ impl Walker {
         };
         if candidates.contains(&step.node) {
             unless_missed(self.change_and_strike(cx, step, *aim))?;
+            if !self.shows_effect(step) {
+                note_left_out(cx, step, "it had no effect");
+            }
+        } else if step.is_fault() {
+            let state = if step.verb == Verb::Return { "could not return" } else { "was away" };
+            note_left_out(cx, step, &format!("{} {state}", step.node));
         }
         // A strike may have changed the wait.
         let step = &cx.done.walk.last().unwrap_or(step).clone();
@@ -166,6 +174,15 @@ impl Walker {
         self.missed.retain(|node, _| away.contains(node));
         self.deposed.retain(|node| away.contains(node));
         Ok(())
+    }
+
+    /// Returns whether the fault of a step is in place, if it is one that lasts.
+    fn shows_effect(&self, step: &WalkStep) -> bool {
+        match step.verb {
+            Verb::Leave(_) => self.absences.away().contains(&step.node),
+            Verb::Degrade => self.degraded.is_some() || self.slowing.is_some() || step.strike.is_some(),
+            _ => true,
+        }
     }
 
     fn change_and_strike(&mut self, cx: &mut Context<'_>, step: &WalkStep, aim: Option<Aim>) -> Step {
@@ -503,6 +520,13 @@ impl Walker {
             return Err(Halt::NotReached);
         }
         Ok(())
+    }
+}
+
+/// Records that a written step was not taken. A drawn walk promises no step.
+pub(super) fn note_left_out(cx: &Context<'_>, step: &WalkStep, reason: &str) {
+    if !cx.given.walk.is_empty() {
+        cx.run.coverage.locked().skipped_faults.push(format!("the step `{step}` ({reason})"));
     }
 }
 

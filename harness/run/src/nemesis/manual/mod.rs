@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_client::wire::NodeId;
-use ordeal_cluster::{Action, Cluster, Evidence, NodeState};
+use ordeal_cluster::{Action, Cluster, Evidence, NodeState, Replacement};
 use ordeal_lab::{Impairment, Link, all_links};
 use ordeal_plan::faults::{packets, partition};
 use ordeal_plan::injectable::{Aim, Topology};
@@ -189,6 +189,18 @@ impl<'a> ManualFaults<'a> {
         self.start(nodes)
     }
 
+    /// Gives nodes new files, one after the other, and starts them.
+    pub fn wipe(&mut self, nodes: &[NodeId]) -> anyhow::Result<()> {
+        let limit = self.cluster.system().capabilities().start_timeout;
+        for &node in nodes {
+            let asked_ns = (self.injector.log.now_ns)();
+            let label = format!("wipe {node}");
+            let proof = Replacement { cluster: self.cluster, node, limit }.wipe().context(label.clone())?;
+            self.note(&label, &[self.injector.log.evidence(asked_ns, proof)]);
+        }
+        self.close_finished()
+    }
+
     /// Returns the time until the next fault is to end.
     pub fn next_end(&self) -> Option<Duration> {
         let until_ms = self.active().filter_map(|record| record.until_ms).min()?;
@@ -277,14 +289,18 @@ impl<'a> ManualFaults<'a> {
             groups: None,
             shards: None,
         };
+        let admin = self.cluster.system().admin();
+        ensure!(
+            fault.kind != FaultKind::Members || admin.is_some_and(|admin| admin.changes_members()),
+            "{fault}: the system cannot change its members\nhint: describe that under [admin] in its file"
+        );
         fault.check(&topology).map_err(|reason| anyhow!("{fault}: {reason}"))
     }
 
     /// Makes a change through the admin API. Unlike in a run, it is tried only once.
     fn change(&mut self, fault: &Fault, for_ms: Option<u64>) -> anyhow::Result<()> {
-        let can_rejoin = self.cluster.system().capabilities().admits_spares;
         let (action, undo) = match fault.parameters() {
-            Some(AdminChange::Remove) if can_rejoin => {
+            Some(AdminChange::Remove) => {
                 let node = fault.nodes()[0];
                 (Action::Remove { node }, Some(Action::Add { node }))
             }

@@ -1,7 +1,7 @@
 //! Parses the words of a command that gives a fault by hand.
 
 use ordeal_plan::schedule::read_entry;
-use ordeal_plan::{Fault, Item, NodeNames, ScheduleError, Victims, Words};
+use ordeal_plan::{Entry, Fault, Item, NodeNames, Victims, Words};
 use ordeal_system::Capabilities;
 
 pub(super) const RUN_HINT: &str = "write it into a file, for `ordeal run --schedule`";
@@ -22,17 +22,7 @@ pub struct ManualFault {
 /// Parses a line of a schedule that has no start time, and need not have a duration.
 pub(super) fn read_fault(line: &str, system: &Capabilities) -> anyhow::Result<ManualFault> {
     let words = Words::of(line).all::<String>();
-    let is_timed = matches!(words.as_slice(), [.., keyword, _] if keyword == "for");
-    let line = format!("0 {}", words.join(" "));
-    let mut parsed = read_entry(1, &line, system);
-    // A syntax error is that of the user's own words, so that it does not quote the added ones.
-    if !is_timed {
-        let completed = read_entry(1, &format!("{line} for 0"), system);
-        if !completed.as_ref().is_err_and(ScheduleError::is_of_syntax) {
-            parsed = completed;
-        }
-    }
-    let entry = match parsed {
+    let entry = match read_entry(1, &format!("0 {}", words.join(" ")), system) {
         Ok(entry) => entry,
         Err(error) => return Err(invalid(error.without_position(), &NodeNames::of(system)).into()),
     };
@@ -40,7 +30,8 @@ pub(super) fn read_fault(line: &str, system: &Capabilities) -> anyhow::Result<Ma
         return Err(InvalidWords(format!("a trigger needs a run\nhint: {RUN_HINT}")).into());
     }
     match entry.item {
-        Item::Fault(fault) => Ok(ManualFault { fault, for_ms: is_timed.then_some(entry.for_ms) }),
+        Item::Fault(fault) if entry.for_ms == Entry::UNTIL_END => Ok(ManualFault { fault, for_ms: None }),
+        Item::Fault(fault) => Ok(ManualFault { fault, for_ms: Some(entry.for_ms) }),
         episode @ Item::Episode(_) => anyhow::bail!("`{episode}` needs a run\nhint: {RUN_HINT}"),
     }
 }

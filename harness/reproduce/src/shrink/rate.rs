@@ -1,4 +1,4 @@
-//! Failure rates: confidence intervals and a sequential test.
+//! Failure rates: confidence intervals, and the chance that replays pass by luck.
 
 use std::fmt;
 
@@ -71,54 +71,8 @@ impl fmt::Display for Rate {
     }
 }
 
-/// Decides in as few replays as possible whether a schedule fails often or rarely (Wald's sequential
-/// probability ratio test, 1945).
-#[derive(Debug, Clone, Copy)]
-pub struct Odds {
-    /// The assumed failure rate if the schedule still triggers the bug.
-    high_rate: f64,
-    /// The assumed failure rate if it does not.
-    low_rate: f64,
-}
-
-/// The inverse of the false positive rate. Accepting a schedule wrongly misleads the rest of the search.
-const ONE_IN_WRONGLY_KEPT: f64 = 100.0;
-/// The inverse of the false negative rate. Rejecting a schedule wrongly only leaves the result longer.
-const ONE_IN_WRONGLY_DROPPED: f64 = 20.0;
-/// After this many replays, the more likely hypothesis wins.
-const REPLAYS_MAX: u32 = 40;
-
-impl Odds {
-    /// Creates the test for candidates derived from a schedule with this failure rate.
-    #[must_use]
-    pub fn of(rate: Rate) -> Odds {
-        let probability = f64::from(rate.failed + 1) / f64::from(rate.runs + 2);
-        // A shorter schedule may fail less often, which is no reason to keep the longer one.
-        let high_rate = (probability * 0.7).clamp(0.1, 0.7);
-        Odds { high_rate, low_rate: high_rate / 5.0 }
-    }
-
-    /// Returns whether the schedule fails often, or `None` if more replays are needed.
-    #[must_use]
-    pub fn decide(self, rate: Rate) -> Option<bool> {
-        let (failed, passed) = (f64::from(rate.failed), f64::from(rate.runs - rate.failed));
-        let by_failures = failed * (self.high_rate / self.low_rate).ln();
-        let likelihood = by_failures + passed * ((1.0 - self.high_rate) / (1.0 - self.low_rate)).ln();
-        if likelihood >= ONE_IN_WRONGLY_KEPT.ln() {
-            Some(true)
-        } else if likelihood <= -ONE_IN_WRONGLY_DROPPED.ln() {
-            Some(false)
-        } else {
-            (rate.runs >= REPLAYS_MAX).then_some(likelihood > 0.0)
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use ordeal_base::rng::{Stream, generator};
-    use rand::RngExt;
-
     use super::*;
 
     #[test]
@@ -142,27 +96,5 @@ mod tests {
         let needed = |failed, runs| Rate { failed, runs }.passes_for(0.051, 100);
         assert_eq!([needed(10, 10), needed(5, 10), needed(0, 0), needed(0, 10)], [2, 6, 19, 100]);
         assert_eq!([0.5, 0.0501, 0.05, 1e-9].map(percent), ["50%", "5.1%", "5%", "0.1%"]);
-    }
-
-    /// Counts the misclassifications of 1,000 schedules that rarely fail and 1,000 that often do.
-    #[test]
-    fn the_sequential_test_meets_its_error_rates_in_few_replays() {
-        let odds = Odds::of(Rate { failed: 10, runs: 10 });
-        let mut rng = generator(1, Stream::Script);
-        let mut classify = |probability: f64| {
-            let mut rate = Rate::default();
-            loop {
-                rate.note(rng.random_bool(probability));
-                if let Some(is_high) = odds.decide(rate) {
-                    return (is_high, rate.runs);
-                }
-            }
-        };
-        let rare: Vec<(bool, u32)> = (0..1_000).map(|_| classify(0.02)).collect();
-        assert!(rare.iter().filter(|(is_high, _)| *is_high).count() <= 10);
-        let frequent: Vec<(bool, u32)> = (0..1_000).map(|_| classify(0.9)).collect();
-        assert!(frequent.iter().filter(|(is_high, _)| !is_high).count() <= 50);
-        let mean = rare.iter().chain(&frequent).map(|(_, runs)| runs).sum::<u32>() / 2_000;
-        assert!(mean <= 4, "{mean} replays on average");
     }
 }
