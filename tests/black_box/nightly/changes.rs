@@ -82,6 +82,16 @@ fn a_night_of_commands_needs_no_server_and_follows_a_fix() {
     fixture.run("nightly --dry-run --config config.toml").exits(3).reports_error("--check");
 }
 
+#[test]
+fn a_night_names_the_workloads_that_no_run_has_had() {
+    let Some(fixture) = service() else { return };
+    fixture.write("config.toml", &SERVICE.replace("'--keys=1'", "'--keys=1', '--workload=register'"));
+    let night = fixture.night("s", "--system system.toml", "calm: passed");
+    let unused = night["unused_workloads"].as_array().unwrap();
+    assert!(unused.contains(&json!("set")) && !unused.contains(&json!("register")), "{unused:?}");
+    assert!(fixture.read("s/summary.md").contains("workloads ("));
+}
+
 /// The scripts are plain shell, apart from their comments.
 #[test]
 fn the_slurm_scripts_fit_their_time_limit_and_remove_merged_shards() {
@@ -244,7 +254,12 @@ mod slow {
             if commit == 2 {
                 fixture.write("server.py", "syntax error");
             }
-            git("add server.py");
+            // The system file of the failing run suits none of the earlier commits.
+            if commit == 6 {
+                git("mv server.py renamed.py");
+                fixture.write("system.toml", &fixture.read("system.toml").replace("server.py", "renamed.py"));
+            }
+            git(if commit == 6 { "add system.toml" } else { "add system.toml server.py" });
             git(&format!("commit -q --allow-empty -m commit{commit}"));
         }
         fixture.run("run --system system.toml --nodes 1 --faults none --time 1s").exits(10);
@@ -256,7 +271,8 @@ mod slow {
         assert_eq!(git("log -1 --format=%s refs/bisect/bad"), "commit4\n", "{log}");
         assert!(log.contains("is gone: 6 replays passed") && log.contains("is present"), "{log}");
 
-        fixture.write("server.py", "syntax error");
+        git("bisect reset");
+        fixture.write("renamed.py", "syntax error");
         let broken = json(&fixture.run("replay latest --confidence 95 --jobs 1 --json").exits(125).stdout);
         assert_fields(&broken, &json!({"verdict": "unknown", "replays": 0}));
         fixture.run("replay missing --confidence 95").exits(128).reports_error("missing");

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use crate::{CommandOutput, execute, ordeal};
+use crate::support::example::Example;
+use crate::{CommandOutput, execute, ordeal, weakness};
 
 fn json(result: &CommandOutput) -> serde_json::Value {
     serde_json::from_str(&result.stdout).expect("one line of JSON")
@@ -121,4 +122,31 @@ fn replays_inherit_the_requirements_of_their_run() {
     let replayed = json(&run_here(&["replay", "latest", "--times", "1", "--json"]).exits(14));
     assert_eq!((&replayed["same"], &replayed["replays"]), (&1.into(), &1.into()), "{replayed}");
     run_here(&["shrink", "latest"]).exits(3).reports_error("completed too few operations");
+}
+
+#[test]
+fn a_schedule_takes_the_flags_of_a_run_and_the_faults_of_a_local_cluster() {
+    let example = Example::empty();
+    let settings = "set nodes 1\nset time 1s\nset net proxy\nset node-arg --sync=never\n";
+    example.write("limit", &format!("{settings}set require-ops 1000000\n"));
+    example.run("run --schedule limit").exits(14);
+    example.write("faults", "set require kill.lost<30%\n1 packets all delay=20ms for 1\n3 kill n1\n");
+    let plan = example.run("run --schedule faults --dry-run").exits(0);
+    plan.stdout_has("all delay=20ms").stdout_has("kill n1").stdout_has("kill.lost<30%");
+    example.write("faults", "set require kill.lots<30%\n");
+    example.run("run --schedule faults --dry-run").exits(3).reports_error("kill.lots");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_written_walk_outlasts_the_time_and_a_later_episode_is_named_as_left_out() {
+    let example = Example::empty();
+    let walk = "episode walk steps pause n1 wait 300% then return n1 wait 300% then kill n2 then return n2";
+    let settings = "set nodes 3\nset time 1s\nset failover 300ms\nset node-arg --sync=never";
+    example.write("faults", &format!("{settings}\n{walk}\nepisode partition\n"));
+    let summary = example.json("run --schedule faults", 0);
+    let kills = summary["faults"].as_array().unwrap().iter().find(|count| count["kind"] == "kill");
+    assert_eq!(kills.map(|count| &count["verified"]), Some(&1.into()), "{summary}");
+    let skipped = weakness(&summary, "skipped-faults").unwrap_or_default();
+    assert!(skipped.contains("episode partition"), "{summary}");
 }
