@@ -7,6 +7,7 @@ mod files;
 mod names;
 mod node_values;
 mod output_limits;
+mod ovsdb;
 mod restarts;
 mod roles;
 mod secrets;
