@@ -69,22 +69,6 @@ fn an_entry_accepts_a_failure_only_if_it_names_it_whole_and_all_of_its_condition
 
 #[test]
 #[ignore = "long"]
-fn an_accepted_anomaly_hides_neither_a_stuck_node_nor_another_anomaly() {
-    let known = "known = [{signature = 'lost write, lost for good', reason = 'by design'}]";
-    let Some(fixture) = files_system(&format!("refuses = True\n{ALWAYS_LAGS}"), known) else { return };
-    // Some reads return what nobody wrote.
-    let garbled = "reply.update(value='?') if op['f'] == 'read' and op['key'] == 'k1' else None; print(json";
-    fixture.write("client.py", &fixture.read("client.py").replace("print(json", garbled));
-    let stale = "{signature = 'stale read', reason = 'by design'}, ";
-    fixture.write("config.toml", &fixture.read("config.toml").replacen("[{", &format!("[{stale}{{"), 1));
-    let report = fixture.report(&format!("{NIGHT} --system system.toml --fail-fast"));
-    let classes = Vec::from_iter(failing(&report).into_iter().map(|it| it.split(':').next().unwrap()));
-    assert_eq!(classes, ["violation", "cluster failure"], "{report:#}");
-    assert_eq!(report["runs"], 1);
-}
-
-#[test]
-#[ignore = "long"]
 fn an_accepted_anomaly_does_not_hide_an_unreadable_assertion() {
     let known = "known = [{signature = 'lost write, lost for good', reason = 'by design'}, \
                  {signature = 'stale read', reason = 'by design'}]";
@@ -245,4 +229,25 @@ fn one_more_night_rewrites_only_the_pages_that_have_changed() {
     let is_drawn = [1, 2, 3, 4, 5].map(|day| fixture.read(&format!("all/pages/d{day}.html")).contains("<h1"));
     assert_eq!(is_drawn, [false, true, true, true, true]);
     assert_eq!(fixture.path("all/nights/d1.json").metadata().unwrap().ino(), inode);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn an_accepted_anomaly_hides_neither_a_stuck_node_nor_another_anomaly() {
+        let known = "known = [{signature = 'lost write, lost for good', reason = 'by design'}]";
+        let Some(fixture) = files_system(&format!("refuses = True\n{ALWAYS_LAGS}"), known) else { return };
+        // Some reads return what nobody wrote.
+        let garbled =
+            "reply.update(value='?') if op['f'] == 'read' and op['key'] == 'k1' else None; print(json";
+        fixture.write("client.py", &fixture.read("client.py").replace("print(json", garbled));
+        let stale = "{signature = 'stale read', reason = 'by design'}, ";
+        fixture.write("config.toml", &fixture.read("config.toml").replacen("[{", &format!("[{stale}{{"), 1));
+        let report = fixture.report(&format!("{NIGHT} --system system.toml --fail-fast"));
+        let classes = Vec::from_iter(failing(&report).into_iter().map(|it| it.split(':').next().unwrap()));
+        assert_eq!(classes, ["violation", "cluster failure"], "{report:#}");
+        assert_eq!(report["runs"], 1);
+    }
 }

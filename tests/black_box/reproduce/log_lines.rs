@@ -112,28 +112,33 @@ fn passing_replays_show_which_line_matters() {
     );
 }
 
-#[test]
-#[ignore = "long"]
-fn a_night_and_a_merge_compare_their_failing_runs_with_the_passing_ones() {
-    let Some(example) = system(0, "pause n1") else { return };
-    example.write("night.toml", "canary = []\n[[profile]]\nname = 'pause'\nargs = ['--schedule=faults']\n");
-    let night = |shard: u32, passes: &str| {
-        example.write("passes", passes);
-        let flags = format!("--store s{shard} --shard {shard}/2 --budget 10m --jobs 1 --fail-fast");
-        example.json(&format!("nightly --config night.toml {flags}"), 10)
-    };
-    let best_line = |store: &str, report: &Value| {
-        let page = format!("{store}/{}", report["groups"][0]["reports"][0]["path"].as_str().unwrap());
-        assert!(example.read(&page).contains("The night of this run"));
-        let kept = example.json(&format!("show {}", page.strip_suffix("/report.html").unwrap()), 0);
-        kept["diagnosis"]["rare_lines"][0].clone()
-    };
-    let best = best_line("s1", &night(1, "2"));
-    assert_eq!((&best["text"], &best["runs"]), (&CAUSE.into(), &runs(1, 2)));
+mod slow {
+    use super::*;
 
-    night(2, "0");
-    let best = best_line("all", &example.json("nightly merge s1 s2 --store all", 10));
-    assert_eq!((&best["text"], &best["runs"]), (&CAUSE.into(), &runs(2, 2)));
-    let page = example.read("all/index.html");
-    assert!(page.contains("&lt;b&gt;fast") && page.contains("in 2 of 2 failing and 0 of 2 passing runs"));
+    #[test]
+    #[ignore = "long"]
+    fn a_night_and_a_merge_compare_their_failing_runs_with_the_passing_ones() {
+        let Some(example) = system(0, "pause n1") else { return };
+        example
+            .write("night.toml", "canary = []\n[[profile]]\nname = 'pause'\nargs = ['--schedule=faults']\n");
+        let night = |shard: u32, passes: &str| {
+            example.write("passes", passes);
+            let flags = format!("--store s{shard} --shard {shard}/2 --budget 10m --jobs 1 --fail-fast");
+            example.json(&format!("nightly --config night.toml {flags}"), 10)
+        };
+        let best_line = |store: &str, report: &Value| {
+            let page = format!("{store}/{}", report["groups"][0]["reports"][0]["path"].as_str().unwrap());
+            assert!(example.read(&page).contains("The night of this run"));
+            let kept = example.json(&format!("show {}", page.strip_suffix("/report.html").unwrap()), 0);
+            kept["diagnosis"]["rare_lines"][0].clone()
+        };
+        let best = best_line("s1", &night(1, "2"));
+        assert_eq!((&best["text"], &best["runs"]), (&CAUSE.into(), &runs(1, 2)));
+
+        night(2, "0");
+        let best = best_line("all", &example.json("nightly merge s1 s2 --store all", 10));
+        assert_eq!((&best["text"], &best["runs"]), (&CAUSE.into(), &runs(2, 2)));
+        let page = example.read("all/index.html");
+        assert!(page.contains("&lt;b&gt;fast") && page.contains("in 2 of 2 failing and 0 of 2 passing runs"));
+    }
 }

@@ -121,21 +121,6 @@ fn a_single_node_that_never_claims_to_lead_is_still_attacked() {
 
 #[test]
 #[ignore = "long"]
-fn a_gap_in_a_returned_node_is_found_before_a_restart_repairs_it() {
-    let Some(example) = replicas() else { return };
-    let steps = "kill n2 wait 50% writes 20 then return n2 writes 1";
-    example.write(
-        "schedule",
-        &format!("set time 1s\n0 episode walk steps {steps} for 9\n0 episode walk steps restart n2 for 9\n"),
-    );
-    let correct = example.json("run --system . --schedule schedule", 0);
-    assert_eq!(correct["coverage"]["faults"]["kill"], 2);
-    let broken = example.json("run --system . --schedule schedule --set bug=gap", 10);
-    assert_eq!(broken["coverage"]["faults"]["kill"], 1);
-}
-
-#[test]
-#[ignore = "long"]
 fn a_run_does_not_wait_in_full_for_a_failure_that_its_night_knows() {
     let Some(example) = replicas() else { return };
     example.write("schedule", "set time 1s\n0 episode walk steps restart n2 for 1\n");
@@ -293,5 +278,22 @@ mod slow {
         assert_eq!(values(&shrunk, "nodes"), BTreeSet::from(["3"]), "{shrunk:?}");
         assert_eq!(values(&shrunk, "set"), BTreeSet::from(["batch=64", "log=own"]), "{shrunk:?}");
         assert!(values(&shrunk, "rate").is_empty(), "{shrunk:?}");
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_gap_in_a_returned_node_is_found_before_a_restart_repairs_it() {
+        let Some(example) = replicas() else { return };
+        let steps = "kill n2 wait 50% writes 20 then return n2 writes 1";
+        example.write(
+            "schedule",
+            &format!(
+                "set time 1s\n0 episode walk steps {steps} for 9\n0 episode walk steps restart n2 for 9\n"
+            ),
+        );
+        let correct = example.json("run --system . --schedule schedule", 0);
+        assert_eq!(correct["coverage"]["faults"]["kill"], 2);
+        let broken = example.json("run --system . --schedule schedule --set bug=gap", 10);
+        assert_eq!(broken["coverage"]["faults"]["kill"], 1);
     }
 }
