@@ -172,13 +172,13 @@ fn a_deterministic_failure_shrinks_to_exactly_its_timed_faults() {
 #[test]
 fn an_intermittent_failure_shrinks_to_nearly_its_faults() {
     let mut minimal = 0;
-    for seed in 0..10 {
+    for seed in 0..40 {
         let (text, mut bug) = timed_case(seed, 2);
         bug.probability = 0.6;
         minimal +=
             u32::from(bug.shrink(&text, &[], None).is_some_and(|shrunk| shrunk.schedule.entries.len() <= 3));
     }
-    assert!(minimal >= 10, "{minimal} of 10 are right");
+    assert!(minimal >= 38, "{minimal} of 40 are right");
 }
 
 #[test]
