@@ -119,7 +119,7 @@ pub struct Launch<'a> {
     pub session: Option<Session>,
     /// Whether the program only gets the [trial](super::offline) of its start.
     pub is_offline_trial: bool,
-    /// Whether the program is the path of a Unix socket, to which standard input is [connected](super::connect).
+    /// Whether the program is the path of a Unix socket, to which standard input is connected.
     pub connects: bool,
 }
 
