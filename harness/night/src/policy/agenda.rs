@@ -28,7 +28,7 @@ const OVERHEAD_MS: u64 = 1_000;
 const STORED_DIVISOR: u64 = 4;
 /// `shrink` needs this time before it finds anything.
 const SHRINK_MS_MIN: u64 = 20_000;
-/// It is told to end this much before it would be killed.
+/// The margin between the budget of a shrink and the time at which it is killed.
 const SHRINK_MARGIN_MS: u64 = 2_000;
 
 pub(super) struct Agenda {
