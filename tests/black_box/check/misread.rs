@@ -36,7 +36,9 @@ fn every_release_of_etcd_gets_the_settings_of_its_preset() {
     }
     let example = Example::empty();
     let root = example.root().display();
-    example.write_program("etcd", &format!("#!/bin/sh\n[ \"$1\" = --version ] || cp etcd.yaml '{root}'\n"));
+    // The first exit of a node ends the others, so one may be killed while it copies.
+    let copy = format!("cp etcd.yaml '{root}'/$$ && mv '{root}'/$$ '{root}/etcd.yaml'");
+    example.write_program("etcd", &format!("#!/bin/sh\n[ \"$1\" = --version ] || {{ {copy}; }}\n"));
     example
         .run(&format!(
             "system check etcd --set bin={root}/etcd --set catch_up_entries=7 --set compaction_batch=9"
