@@ -62,7 +62,11 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
     loop {
         let output = || std::fs::read_to_string(&path).unwrap_or_default();
         let is_remark = |line: &&str| line.starts_with("warning: ") || line.starts_with("note: ");
-        let repeat_warnings = || output().lines().filter(is_remark).for_each(say);
+        let repeat_warnings = || {
+            for line in output().lines().filter(is_remark) {
+                say(line);
+            }
+        };
         if let Some(status) = child.try_wait()? {
             say(output().trim_end());
             let code = status.code().and_then(|code| u8::try_from(code).ok()).filter(|&code| code != 0);

@@ -219,7 +219,8 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     }
     let stopped_by =
         if is_interrupted { Some(Cause::Interrupted) } else { fatal_error.as_ref().map(|_| Cause::SetUp) };
-    match fatal_error.filter(|_| !is_interrupted) {
+    match fatal_error {
+        Some(_) if is_interrupted => {}
         Some(error) if results.is_empty() => return Err(set_up_error(error)),
         // Still report the earlier replays.
         Some(error) => say(&format!("{error:#}")),
@@ -228,7 +229,8 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     let rate = Rate { failed: measured.failed, runs: measured.replays };
     let mut codes = Vec::from_iter(results.iter().map(|result| result.summary.exit));
     codes.extend(stopped_by.map(Cause::code).filter(|code| !is_interrupted || !codes.contains(code)));
-    let (exit, conclusion) = match trial.as_ref().map(FixTest::conclude).filter(|_| !is_interrupted) {
+    let conclusion = if is_interrupted { None } else { trial.as_ref().map(FixTest::conclude) };
+    let (exit, conclusion) = match conclusion {
         Some(Conclusion { verdict, reason, .. }) if !args.json => {
             let line = format!("{}: {} is {verdict}: {reason}\n", run.name(), original.failure());
             return print(&line, bisect_code(verdict));
