@@ -3,6 +3,9 @@
 //! Each log, set and queue is a subject of one of two replicated streams, which the first probe write
 //! creates. A log's offsets are its stream's sequence numbers. Queues are in a work-queue stream, which
 //! deletes a message once it is acknowledged, and each has a durable pull consumer.
+//!
+//! The stream's leader answers a read, unless the client reads replicas. It then uses a *direct get* for each message,
+//! which any one replica answers from its own copy. Only that can show that the copies differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +22,6 @@ use super::{Connection, NodeClient, Op, Rejected, Socket, element, integer, reje
 /// The stream of logs and sets. The preset's leader probe names it.
 const LOGS: Stream = Stream { name: "logs", retention: "limits" };
 const QUEUES: Stream = Stream { name: "queues", retention: "workqueue" };
-const REPLICAS_MAX: usize = 3;
 /// How long a consumer waits for an acknowledgement before it delivers a message again.
 const ACK_WAIT: Duration = Duration::from_secs(1);
 /// More than a queue ever holds.
@@ -37,6 +39,7 @@ pub(super) struct Nats {
     connection: Connection,
     inbox: Inbox,
     replicas: usize,
+    reads_replicas: bool,
     /// The queues that are known to have a consumer.
     consumers: BTreeSet<String>,
     /// The last message that was dequeued, until it is acknowledged.
@@ -61,6 +64,8 @@ struct Message {
     reply_to: Option<String>,
     /// The status in its headers, such as `404 No Messages`.
     status: Option<String>,
+    /// Its position in the stream, if a direct get has returned it.
+    stored_at: Option<u64>,
     payload: Vec<u8>,
 }
 
@@ -94,9 +99,9 @@ impl NodeClient for Nats {
         let values = |messages: Vec<(u64, Json)>| messages.into_iter().map(|(_, value)| value).collect();
         match (op.workload(), op.f.as_str()) {
             ("log", "append") => self.publish(LOGS, op, deadline).map(Json::from),
-            ("log", "read") => Ok(json!(self.scan(LOGS, key, integer(&op.value)?.try_into()?, deadline)?)),
+            ("log", "read") => Ok(json!(self.read(key, integer(&op.value)?.try_into()?, deadline)?)),
             ("set", "add") => self.publish(LOGS, op, deadline).map(|_| Json::Null),
-            ("set", "read") => self.scan(LOGS, key, 0, deadline).map(values),
+            ("set", "read") => self.read(key, 0, deadline).map(values),
             ("queue", "enqueue") => self.publish(QUEUES, op, deadline).map(|_| Json::Null),
             ("queue", "dequeue") => self.dequeue(key, deadline),
             ("queue", "ack") => self.acknowledge(op, deadline).map(|()| Json::Null),
@@ -107,11 +112,52 @@ impl NodeClient for Nats {
 }
 
 impl Nats {
-    pub(super) fn new(connection: Connection, nodes: usize) -> Nats {
+    pub(super) fn new(connection: Connection, replicas: usize) -> Nats {
         static CLIENTS: AtomicU64 = AtomicU64::new(0);
         let prefix = format!("_INBOX.{}-{}", std::process::id(), CLIENTS.fetch_add(1, Ordering::Relaxed));
-        let (inbox, replicas) = (Inbox { prefix, requests: 0 }, nodes.min(REPLICAS_MAX));
-        Nats { connection, inbox, replicas, consumers: BTreeSet::new(), delivered: None }
+        let inbox = Inbox { prefix, requests: 0 };
+        Nats {
+            connection,
+            inbox,
+            replicas,
+            reads_replicas: false,
+            consumers: BTreeSet::new(),
+            delivered: None,
+        }
+    }
+
+    pub(super) fn reading_replicas(self, reads_replicas: bool) -> Nats {
+        Nats { reads_replicas, ..self }
+    }
+
+    /// Returns the messages of a log or a set, from the sequence number `from` on.
+    fn read(&mut self, key: &str, from: u64, deadline: Instant) -> anyhow::Result<Vec<(u64, Json)>> {
+        if !self.reads_replicas {
+            return self.scan(LOGS, key, from, deadline);
+        }
+        match self.scan_replicas(key, from, deadline) {
+            // No replica listens if none is up to date, or if a stored stream does not allow direct gets.
+            Err(error) if error.is::<Rejected>() => self.scan(LOGS, key, from, deadline),
+            result => result.or_else(|error| reject(format!("{error:#}"))),
+        }
+    }
+
+    fn scan_replicas(&mut self, key: &str, from: u64, deadline: Instant) -> anyhow::Result<Vec<(u64, Json)>> {
+        let get = format!("$JS.API.DIRECT.GET.{}", LOGS.name);
+        let mut messages = Vec::new();
+        let mut next = from.max(1);
+        loop {
+            let request = json!({"seq": next, "next_by_subj": LOGS.subject(key)});
+            let message = self.request(&get, &request.to_string(), None, deadline)?;
+            match (message.stored_at, message.status) {
+                (Some(sequence), None) => {
+                    messages.push((sequence, element(&message.payload)));
+                    next = sequence.max(next).saturating_add(1);
+                }
+                (_, Some(status)) if status.starts_with("404") => return Ok(messages),
+                (_, status) => bail!("unexpected reply: {}", status.as_deref().unwrap_or("no status")),
+            }
+        }
     }
 
     /// Publishes the operation's value, and returns its sequence number.
@@ -272,6 +318,7 @@ impl Nats {
             "retention": retention,
             "storage": "file",
             "num_replicas": self.replicas,
+            "allow_direct": self.reads_replicas && name == LOGS.name,
         });
         self.api(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string(), deadline).map(drop)
     }
@@ -390,10 +437,12 @@ fn receive(socket: &mut Socket) -> anyhow::Result<Message> {
         let (headers, payload) = bytes.split_at_checked(header_bytes.parse()?).context("truncated reply")?;
         let headers = String::from_utf8_lossy(headers);
         let status = headers.lines().next().and_then(|line| line.strip_prefix("NATS/1.0 "));
+        let stored_at = headers.lines().find_map(|line| line.strip_prefix("Nats-Sequence: ")?.parse().ok());
         return Ok(Message {
             subject: subject.to_owned(),
             reply_to: reply_to.first().map(|&subject| subject.to_owned()),
             status: status.map(str::to_owned),
+            stored_at,
             payload: payload.to_vec(),
         });
     }

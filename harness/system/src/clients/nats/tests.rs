@@ -17,17 +17,42 @@ impl Drop for Server {
     }
 }
 
+/// Starts a server in a directory, and returns its client.
+fn start(dir: &tempfile::TempDir) -> (Server, Nats) {
+    let mut command = Command::new("sh");
+    command.args(["-c", "PATH=$PATH:/usr/sbin; exec nats-server -js -sd . -a 127.0.0.1 -p -1"]);
+    let mut server = Server(command.current_dir(dir).stderr(Stdio::piped()).spawn().unwrap());
+    let mut log = BufReader::new(server.0.stderr.as_mut().unwrap()).lines();
+    let address = log.find_map(|line| line.unwrap().split_once("client connections on ")?.1.parse().ok());
+    (server, Nats::new(Connection::to(address.unwrap()), 1))
+}
+
+#[test]
+fn a_replica_returns_the_messages_that_the_leader_does() {
+    if !require(&[Need::Program("nats-server")]) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (_server, nats) = start(&dir);
+    let mut nats = nats.reading_replicas(true);
+    nats.create_stream(LOGS, soon()).unwrap();
+    for (key, value) in [("a", 7), ("b", 8), ("a", 9)] {
+        nats.publish(LOGS, &Op::write("append", value).on(key), soon()).unwrap();
+    }
+    for (key, from, count) in [("a", 0, 2), ("a", 2, 1), ("none", 0, 0)] {
+        let messages = nats.read(key, from, soon()).unwrap();
+        assert_eq!(messages.len(), count);
+        assert_eq!(messages, nats.scan(LOGS, key, from, soon()).unwrap());
+    }
+}
+
 #[test]
 fn a_drain_returns_only_what_the_consumer_delivers() {
     if !require(&[Need::Program("nats-server")]) {
         return;
     }
-    let (dir, mut command) = (tempfile::tempdir().unwrap(), Command::new("sh"));
-    command.args(["-c", "PATH=$PATH:/usr/sbin; exec nats-server -js -sd . -a 127.0.0.1 -p -1"]);
-    let mut server = Server(command.current_dir(&dir).stderr(Stdio::piped()).spawn().unwrap());
-    let mut log = BufReader::new(server.0.stderr.take().unwrap()).lines();
-    let address = log.find_map(|line| line.unwrap().split_once("client connections on ")?.1.parse().ok());
-    let mut nats = Nats::new(Connection::to(address.unwrap()), 1);
+    let dir = tempfile::tempdir().unwrap();
+    let (_server, mut nats) = start(&dir);
     nats.create_stream(QUEUES, soon()).unwrap();
     let config = json!({
         "durable_name": "stuck",
