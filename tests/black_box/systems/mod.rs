@@ -3,6 +3,7 @@
 mod clients;
 mod compose_files;
 pub(crate) mod containers;
+mod etcd_login;
 mod files;
 mod names;
 mod node_values;

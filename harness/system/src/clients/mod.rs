@@ -4,7 +4,7 @@
 //! definitely rejected it. After any other error its outcome is *unknown*.
 
 pub(crate) mod adapters;
-mod etcd;
+pub(crate) mod etcd;
 pub(crate) mod http_request;
 mod json;
 mod nats;
@@ -19,11 +19,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::NodeId;
 use ordeal_history::{Answer, Call, Claim, Outcome, Value};
 
-use self::http_request::HttpRequest;
+use self::etcd::gateway::Login;
 use self::socket::Socket;
 use crate::file::schema::Builtin;
 use crate::file::template::{Hosts, Scope};
@@ -31,11 +31,10 @@ use crate::op::probe::{PROBE_KEY, probe_write};
 use crate::op::{Client, Completion, Keys, Op, Rejected, Value as Json, reject, unsupported};
 use crate::{RoundRobin, SystemClient};
 
+const LOGIN_OPTIONS: [&str; 2] = ["user", "password"];
+
 /// The session that a client takes from node to node.
 pub(crate) type SharedSession = Arc<Mutex<zookeeper::Session>>;
-
-/// Sends a request, as [`Socket::exchange`] does.
-pub(crate) type Http = fn(&mut Socket, &HttpRequest) -> anyhow::Result<(u16, Vec<u8>)>;
 
 /// A client of one node. It connects on first use, and again after an error.
 pub(crate) trait NodeClient: Send {
@@ -87,11 +86,6 @@ impl Builtin {
         })
     }
 
-    /// Returns how probes and actions send HTTP requests to the client's kind of server.
-    pub(crate) fn http(self) -> Http {
-        if matches!(self, Builtin::Etcd) { etcd::gateway::probe } else { Socket::exchange }
-    }
-
     /// Creates a client of the node at `ip`, without connecting.
     pub(crate) fn client(
         self,
@@ -112,7 +106,9 @@ impl Builtin {
             Builtin::Etcd => {
                 let serializable = choose("reads", &["linearizable", "serializable"])? == "serializable";
                 let is_requested = choose("progress", &["periodic", "requested"])? == "requested";
-                Box::new(etcd::Etcd::new(connection, serializable).requesting_progress(is_requested))
+                options.retain(|name, _| !LOGIN_OPTIONS.contains(&name.as_str()));
+                let client = etcd::Etcd::new(connection, serializable).requesting_progress(is_requested);
+                Box::new(client.with_login(etcd_login(scope)?))
             }
             Builtin::Redis => Box::new(redis::Redis::new(connection, connect("sentinel"))),
             Builtin::Zookeeper => {
@@ -129,7 +125,14 @@ impl Builtin {
                 Box::new(postgres::Postgres::new(connection, level.replace('-', " "), has_long_transactions))
             }
             Builtin::Json => Box::new(json::JsonLines::new(connection, scope.file.client.emulate.clone())),
-            Builtin::Nats => Box::new(nats::Nats::new(connection, scope.node_count())),
+            Builtin::Nats => {
+                let replicas: usize = choose("replicas", &["3", "5"])?.parse()?;
+                let reads_replicas = choose("reads", &["leader", "replica"])? == "replica";
+                Box::new(
+                    nats::Nats::new(connection, replicas.min(scope.node_count()))
+                        .reading_replicas(reads_replicas),
+                )
+            }
         };
         ensure!(options.is_empty(), "unknown options {:?}", Vec::from_iter(options.keys()));
         Ok(client)
@@ -193,6 +196,17 @@ impl Connection {
             self.socket = Some(socket);
         }
         result
+    }
+}
+
+/// Returns the user as whom the client and the probes of etcd log in, if its options name one.
+pub(crate) fn etcd_login(scope: &Scope<'_>) -> anyhow::Result<Option<Login>> {
+    match LOGIN_OPTIONS.map(|name| scope.file.client.options.get(name)) {
+        [Some(user), Some(password)] => {
+            Ok(Some(Login { user: scope.render(user)?, password: scope.render(password)? }))
+        }
+        [None, None] => Ok(None),
+        _ => bail!("the options `user` and `password` belong together\nhint: give both, or neither"),
     }
 }
 

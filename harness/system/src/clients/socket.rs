@@ -105,10 +105,9 @@ impl Socket {
         Ok((status, body))
     }
 
-    /// Sends a POST whose response is a stream, which [`Socket::chunk`] then reads. Returns whether the path exists.
-    pub(crate) fn http_stream(&mut self, path: &str, body: &str) -> anyhow::Result<bool> {
-        let request = HttpRequest::new(path.to_owned(), Some(body.to_owned()));
-        let Head { status, chunked, .. } = self.http_head(&request)?;
+    /// Sends a request whose response is a stream, which [`Socket::chunk`] then reads. Returns whether the path exists.
+    pub(crate) fn http_stream(&mut self, request: &HttpRequest) -> anyhow::Result<bool> {
+        let Head { status, chunked, .. } = self.http_head(request)?;
         if status == 404 {
             return Ok(false);
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 
+use super::http_request::HttpRequest;
 use super::process::{ProcessClient, Shared};
 use super::*;
 
@@ -181,7 +182,10 @@ fn a_probe_of_etcd_finds_an_old_prefix_too() {
     let probe = |connection: Connection| {
         let mut socket = Socket::connect(connection.address, soon()).unwrap();
         ["/v3/maintenance/status", "/health"].map(|path| {
-            Builtin::Etcd.http()(&mut socket, &HttpRequest::new(path.to_owned(), None)).unwrap().0
+            etcd::gateway::Session::new(None)
+                .probe(&mut socket, &HttpRequest::new(path.to_owned(), None))
+                .unwrap()
+                .0
         })
     };
     let (statuses, paths) = against_http(&[(404, ""), (200, "{}"), (404, "")], probe);

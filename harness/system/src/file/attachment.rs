@@ -8,6 +8,7 @@ use anyhow::Context;
 use ordeal_client::wire::NodeId;
 
 use super::template::Hosts;
+use crate::clients::etcd::gateway::Session;
 
 /// The fields are set when the nodes are prepared. Until then, templates are checked on an imaginary cluster.
 #[derive(Debug, Default)]
@@ -17,6 +18,8 @@ pub(super) struct Attachment {
     pub(super) cluster_dir: OnceLock<PathBuf>,
     /// The network namespace of each node.
     pub(super) namespaces: Mutex<BTreeMap<NodeId, PathBuf>>,
+    /// The sessions of the probes with each node, if the nodes are etcd's.
+    pub(super) etcd_sessions: Mutex<BTreeMap<NodeId, Session>>,
 }
 
 impl Attachment {

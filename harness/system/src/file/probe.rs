@@ -27,7 +27,8 @@ use super::probe_spec::{Expected, Probe};
 use super::roles::Layout;
 use super::schema::{Builtin, SystemFile};
 use super::template::Scope;
-use crate::clients::Http;
+use crate::clients::etcd::gateway::Session;
+use crate::clients::etcd_login;
 use crate::clients::http_request::HttpRequest;
 use crate::clients::socket::Socket;
 
@@ -141,9 +142,8 @@ impl Prober<'_> {
         }
         let (mut socket, address) = self.connect(probe, node, scope, timeout)?;
         if let Some(request) = probe.http_request(scope, body)? {
-            let http = self.file.client.builtin.map_or(Socket::exchange as Http, Builtin::http);
-            let (status, body) =
-                http(&mut socket, &request).with_context(|| format!("http://{address}{}", request.path()))?;
+            let response = self.send_http(&mut socket, &request, node, scope);
+            let (status, body) = response.with_context(|| format!("http://{address}{}", request.path()))?;
             let failure = (!(200..300).contains(&status)).then(|| format!("HTTP status {status}"));
             return Ok(Reply { text: Foreign::new(String::from_utf8_lossy(&body)), failure, expect });
         }
@@ -165,6 +165,27 @@ impl Prober<'_> {
             socket.set_deadline(deadline.min(Instant::now() + quiet_time));
         }
         Ok(reply)
+    }
+
+    /// A request to etcd goes the way of its built-in client's, which depends on the release and the login.
+    fn send_http(
+        &self,
+        socket: &mut Socket,
+        request: &HttpRequest,
+        node: NodeId,
+        scope: &Scope<'_>,
+    ) -> anyhow::Result<(u16, Vec<u8>)> {
+        if !matches!(self.file.client.builtin, Some(Builtin::Etcd)) {
+            return socket.exchange(request);
+        }
+        let known = self.attachment.etcd_sessions.locked().get(&node).cloned();
+        let mut session = match known {
+            Some(session) => session,
+            None => Session::new(etcd_login(scope)?),
+        };
+        let response = session.probe(socket, request);
+        self.attachment.etcd_sessions.locked().insert(node, session);
+        response
     }
 
     /// Returns the program of a probe, if it has one.

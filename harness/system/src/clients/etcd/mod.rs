@@ -1,6 +1,6 @@
 //! etcd's v3 API through its JSON gateway, which omits false and empty fields.
 
-pub(super) mod gateway;
+pub(crate) mod gateway;
 mod lock;
 mod watch;
 
@@ -13,7 +13,7 @@ use ordeal_history::models::{Compare, OpResult, Test, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, KeyTxn, Value};
 use serde_json::{Value as Json, json};
 
-use self::gateway::{Gateway, OutOfRange};
+use self::gateway::{Gateway, Login, OutOfRange};
 use super::{Connection, Keys, NodeClient, Op, element, integer, mismatch, reject, text, unsupported};
 
 pub(super) struct Etcd {
@@ -26,6 +26,11 @@ pub(super) struct Etcd {
 impl Etcd {
     pub(super) fn new(connection: Connection, serializable: bool) -> Etcd {
         Etcd { gateway: Gateway::new(connection), serializable, watcher: watch::Watcher::default() }
+    }
+
+    pub(super) fn with_login(mut self, login: Option<Login>) -> Etcd {
+        self.gateway.set_login(login);
+        self
     }
 
     /// Sets whether each new watch asks for a progress notice.
