@@ -58,7 +58,8 @@ const EPISODES: &str = "harness/run/src/episodes/";
 const EPISODE_FOLDERS: [&str; 3] = ["context", "scripts", "search"];
 
 const NIGHT_POLICY: &str = "harness/night/src/policy/";
-/// The sans-I/O modules of `node`, and the names that they and a night's policy must not use.
+const SEARCH: &str = "harness/search/src/";
+/// The sans-I/O modules of `node`, and the names that they, a night's policy and the search must not use.
 const PURE_MODULES: [&str; 6] = ["raft", "kv", "shard", "controller", "mover", "engine"];
 const IMPURE_WORDS: [&str; 12] = [
     "std::fs",
@@ -231,7 +232,10 @@ fn impure_violations(sources: &[Source]) -> Vec<String> {
     let mut violations = Vec::new();
     for source in sources {
         let is_policy = source.path.starts_with(NIGHT_POLICY) && !source.path.contains("/tests/");
+        let in_search = source.path.strip_prefix(SEARCH);
+        let is_search = in_search.is_some_and(|path| path != "file.rs" && !path.starts_with("model/"));
         if !is_policy
+            && !is_search
             && !PURE_MODULES.iter().any(|module| source.path.starts_with(&format!("node/src/{module}/")))
         {
             continue;
