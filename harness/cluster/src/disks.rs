@@ -87,6 +87,12 @@ impl NodeDisks {
         Some(self.find(node)?.syncs())
     }
 
+    /// Returns how often a node's disk has refused a change because it was full.
+    #[must_use]
+    pub fn refusals(&self, node: NodeId) -> u64 {
+        self.find(node).map_or(0, |disk| disk.refusals())
+    }
+
     /// Makes all that has been written durable.
     pub fn sync_all(&self) {
         for disk in self.all() {

@@ -78,7 +78,9 @@ pub use self::swarm::swarm;
 pub use self::text::seconds;
 pub use self::trigger::Trigger;
 pub use self::victims::{Role, Victims};
-pub use self::walk::{Absence, DEGRADING_KINDS, HOLD_MS_MAX, STEPS_MAX, Verb, WAIT_PERCENT_MAX, WalkStep};
+pub use self::walk::{
+    Absence, DEGRADING_KINDS, FILL_WRITES_MAX, Fill, HOLD_MS_MAX, STEPS_MAX, Verb, WAIT_PERCENT_MAX, WalkStep,
+};
 pub use self::workload_name::{KeyKind, WorkloadName};
 
 /// The version of `plan.json`.

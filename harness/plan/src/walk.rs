@@ -15,6 +15,8 @@ pub const STEPS_MAX: usize = 200;
 pub const WAIT_PERCENT_MAX: u32 = 10_000;
 /// The simulated disk releases a held call after four seconds.
 pub const HOLD_MS_MAX: u64 = 3_000;
+/// More writes would take the time of a whole run.
+pub const FILL_WRITES_MAX: u32 = 20_000;
 /// The kinds of fault under which a node can go on working.
 pub const DEGRADING_KINDS: [FaultKind; 4] =
     [FaultKind::Disk, FaultKind::Packets, FaultKind::Clocks, FaultKind::Resources];
@@ -39,8 +41,15 @@ pub struct WalkStep {
     pub wait_percent: u32,
     /// The writes that it waits for.
     pub writes: u32,
-    /// Whether it then fills the log, until the nodes that are away need a snapshot.
-    pub fills_log: bool,
+    /// The writes that then fill the log, so that the nodes that are away need a snapshot.
+    pub fill: Option<Fill>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fill {
+    /// As many writes as the system declares.
+    Declared,
+    Writes(u32),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +65,8 @@ pub enum Verb {
     Action(String),
     /// Gives the node a fault under which it can go on working, until the end of the next step.
     Degrade,
+    /// Sends requests to the node, and checks it like one that has returned.
+    Serve,
     /// Changes nothing, but may strike.
     Watch,
 }
@@ -79,8 +90,22 @@ pub enum Absence {
     Remove,
 }
 
+impl Absence {
+    pub const ALL: [Absence; 9] = [
+        Absence::Kill,
+        Absence::Stop,
+        Absence::Power,
+        Absence::Pause,
+        Absence::Cut,
+        Absence::Disconnect,
+        Absence::Mute,
+        Absence::Deaf,
+        Absence::Remove,
+    ];
+}
+
 impl Verb {
-    const NAMED: [(&str, Verb); 14] = [
+    const NAMED: [(&str, Verb); 15] = [
         ("kill", Verb::Leave(Absence::Kill)),
         ("stop", Verb::Leave(Absence::Stop)),
         ("power", Verb::Leave(Absence::Power)),
@@ -94,6 +119,7 @@ impl Verb {
         ("restart", Verb::Restart),
         ("lead", Verb::Lead),
         ("degrade", Verb::Degrade),
+        ("serve", Verb::Serve),
         ("watch", Verb::Watch),
     ];
 
@@ -110,7 +136,7 @@ impl Verb {
             Verb::Leave(Absence::Remove) => &[FaultKind::Members],
             Verb::Restart => &[FaultKind::Kill, FaultKind::Power],
             Verb::Degrade => &DEGRADING_KINDS,
-            Verb::Return | Verb::Lead | Verb::Action(_) | Verb::Watch => return true,
+            Verb::Return | Verb::Lead | Verb::Action(_) | Verb::Serve | Verb::Watch => return true,
         };
         alternatives.iter().any(|kind| faults.contains(kind))
     }
@@ -141,13 +167,13 @@ impl WalkStep {
             hold_ms: 0,
             wait_percent: 0,
             writes: 0,
-            fills_log: false,
+            fill: None,
         }
     }
 
     /// Returns whether it does more than wait, or end an earlier step's fault.
     pub fn is_fault(&self) -> bool {
-        self.strike.is_some() || !matches!(self.verb, Verb::Return | Verb::Watch)
+        self.strike.is_some() || !matches!(self.verb, Verb::Return | Verb::Serve | Verb::Watch)
     }
 
     /// Parses steps that `then` separates.
@@ -205,7 +231,16 @@ impl WalkStep {
         if words.take("writes") {
             step.writes = words.read("a number of writes")?;
         }
-        step.fills_log = words.take("fill");
+        if words.take("fill") {
+            step.fill = Some(if words.take("to") {
+                let expected = format!("a number of writes, from 1 to {FILL_WRITES_MAX}");
+                Fill::Writes(words.parse(&expected, |word| {
+                    word.parse().ok().filter(|writes| (1..=FILL_WRITES_MAX).contains(writes))
+                })?)
+            } else {
+                Fill::Declared
+            });
+        }
         Ok(step)
     }
 }
@@ -243,10 +278,11 @@ impl fmt::Display for WalkStep {
         if self.writes > 0 {
             write!(f, " writes {}", self.writes)?;
         }
-        if self.fills_log {
-            write!(f, " fill")?;
+        match self.fill {
+            Some(Fill::Declared) => write!(f, " fill"),
+            Some(Fill::Writes(writes)) => write!(f, " fill to {writes}"),
+            None => Ok(()),
         }
-        Ok(())
     }
 }
 
@@ -259,7 +295,7 @@ mod tests {
         let text = "episode walk with load=reads steps pause leader n3 wait 150% writes 20 fill \
                     then action \"a: b\" n1 after rename \"db\" on ready: power it held 30ms writes 1 \
                     then degrade leader n2 disk it full writes 3 then degrade n1 packets to it delay=5ms seed 3 \
-                    then return n3 on log \"x\": kill it then remove n2 then return n2 on send \"7/2 end\": kill peer then stop follower n3 then disconnect n1 then lead n2 seed 7\n";
+                    then return n3 on log \"x\": kill it then remove n2 then return n2 on send \"7/2 end\": kill peer then stop follower n3 then disconnect n1 writes 1 fill to 640 then serve n2 then lead n2 seed 7\n";
         for text in [text, "episode walk steps degrade n1 limit it cpu=20% seed 7\n"] {
             assert_eq!(text.parse::<Schedule>().unwrap().to_string(), text);
         }
@@ -278,6 +314,7 @@ mod tests {
             ("degrade n1 kill it", "`disk it full`"),
             ("degrade n1 disk n2 full", "`disk it full`"),
             ("kill n1 wait 2", "0% to"),
+            ("kill n1 fill to 20001", "from 1 to 20000"),
             (&["kill n1"; 201].join(" then "), "at most 200"),
         ] {
             let error = format!("episode walk steps {steps}").parse::<Schedule>().unwrap_err().to_string();

@@ -117,6 +117,8 @@ pub(super) fn coverage(coverage: &Coverage) -> Html {
         }
         (super::assertions::tables(coverage))
         (markup::foldable_table("Goals reached", ["goal", "times"], goals))
+        @let steps = coverage.steps.iter().map(|(name, hits)| [name.clone(), hits.to_string()]);
+        (markup::foldable_table("Steps of walks", ["step", "times"], steps))
         (markup::foldable_table("Episodes and their evidence", ["start", "episode", "result", "evidence"], episodes))
         @for (title, counts) in events {
             @let rows = counts.iter().map(|it| [it.event.clone(), it.seen.to_string(), it.struck.to_string()]);

@@ -108,8 +108,13 @@ fn tested(coverage: &Coverage, episodes: &Episodes) -> Vec<Row> {
         counted(audit.values, "written value"),
         counted(audit.crash_states_restarted, "restart").map(|text| text + " from a simulated crash"),
     ];
+    let steps = match coverage.steps.values().filter(|hits| **hits > 0).count() {
+        0 => String::new(),
+        taken => format!("walks: {taken} of {} distinct steps", coverage.steps.len()),
+    };
     vec![
         Row::new(TESTED, listed("", faults)),
+        Row::new(TESTED, steps).optional(2),
         Row::new(TESTED, listed("rare states: ", states)).optional(4),
         Row::new(TESTED, listed("assertions: ", [Some(coverage.assertion_counts())])).optional(6),
         Row::new(TESTED, listed("durability: ", durability)).optional(2),
@@ -131,6 +136,8 @@ fn not_tested(run: &RunResult, coverage: &Coverage, episodes: &Episodes) -> Vec<
     let actions = coverage.actions.iter().filter(|(_, count)| count.succeeded == 0);
     vec![
         Row::new(NOT_TESTED, listed("faults: ", kinds)),
+        Row::new(NOT_TESTED, listed("workloads: ", coverage.unused_workloads.iter().cloned().map(Some)))
+            .optional(5),
         Row::new(NOT_TESTED, listed("actions: ", actions.map(|(name, _)| Some(name.clone())))).optional(4),
         Row::new(NOT_TESTED, listed("faults on a role: ", gaps)).optional(5),
         Row::new(NOT_TESTED, listed("rare states: ", states)).optional(4),

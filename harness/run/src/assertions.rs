@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ordeal_base::latch::Latch;
 use ordeal_base::threads::Lock;
-use ordeal_cluster::observe::Hub;
 use ordeal_history::display::moment;
 use ordeal_output::problem::Problem;
 use ordeal_results::artifacts::Coverage;
@@ -31,24 +30,20 @@ impl<'a> AssertionWatch<'a> {
         AssertionWatch { session: &run.session, coverage: &run.coverage, collector: &run.collector }
     }
 
-    /// Runs `body`, which starts and stops the cluster, and gives its hub to the cell.
-    pub(super) fn during(
-        &self,
-        body: impl FnOnce(&OnceLock<Arc<Hub>>) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
-        let (session, hub, is_over) = (&self.session, OnceLock::new(), Latch::new());
-        let Some(reporting) = session.system.reporting() else { return body(&hub) };
+    /// Runs `body`, which starts and stops the cluster.
+    pub(super) fn during(&self, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let session = &self.session;
+        let Some(reporting) = session.system.reporting() else { return body() };
+        let is_over = Latch::new();
         let collector = Arc::clone(reporting.collect_assertions(&session.nodes_dir(), session.origin)?);
         let collector = self.collector.get_or_init(|| collector);
         let result = std::thread::scope(|scope| {
             scope.spawn(|| {
-                let mut reached = Vec::new();
                 while !is_over.wait(POLL_INTERVAL) {
-                    reached.extend(collector.poll());
-                    hub.get().inspect(|hub| reached.drain(..).for_each(|situation| hub.reached(situation)));
+                    collector.poll();
                 }
             });
-            let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| body(&hub)));
+            let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(body));
             is_over.set();
             result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         });

@@ -35,7 +35,7 @@ mod healing;
 mod introduction;
 pub mod jobs;
 pub mod keep_up;
-mod memory;
+pub mod memory;
 pub mod monitor;
 pub mod nemesis;
 mod observation;

@@ -15,7 +15,7 @@ const LIST_BYTES: u64 = 300;
 const PART_OF_MEMORY: u64 = 2;
 
 /// Returns the available memory, capped by the container's limit, or `None` if it is unknown.
-pub(super) fn free_bytes() -> Option<u64> {
+pub fn free_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     let free = line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1 << 10)?;

@@ -106,9 +106,8 @@ impl Run<'_> {
         let disks = if is_audited { Disks::Forgetting } else { spec.disks() };
         let confirmation = Confirmation::of(run);
         let mut remains = None;
-        let result = AssertionWatch::of(run).during(|hub| {
+        let result = AssertionWatch::of(run).during(|| {
             session.with_cluster((nodes, disks, spec.options.speed()), lab, |cluster| {
-                hub.get_or_init(|| Arc::clone(cluster.hub()));
                 let observation = Observation { run, cluster, lab: self.choice.kind };
                 let result = observation.during(|| self.drive(cluster, stats));
                 remains = confirmation.prepare(cluster, self.outside.clone());

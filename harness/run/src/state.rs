@@ -54,6 +54,8 @@ impl<'a> RunState<'a> {
         let roles = Vec::from_iter(capabilities.roles.iter().filter(|role| !role.name.is_empty()).cloned());
         let speed = Some(spec.options.speed()).filter(|speed| speed.is_fast());
         let speed = speed.map(|speed| SpeedRecord { factor: speed.factor(), ..SpeedRecord::default() });
+        let mut unused_workloads = spec.adapter.workloads();
+        unused_workloads.retain(|name| workloads.iter().all(|entry| entry.workload().name() != name));
         Ok(RunState {
             audit: Audit::of(spec, capabilities, lab, session.origin),
             jobs: if workloads[0].is_jobs() { Some(Jobs::of_session(&session)?) } else { None },
@@ -65,7 +67,13 @@ impl<'a> RunState<'a> {
             monitor: Monitor::default(),
             recovery: Recovery::default(),
             collector: OnceLock::new(),
-            coverage: Mutex::new(Coverage { roles, speed, conditions, ..Coverage::default() }),
+            coverage: Mutex::new(Coverage {
+                roles,
+                speed,
+                conditions,
+                unused_workloads,
+                ..Coverage::default()
+            }),
             executed_episodes: Mutex::default(),
             suspends_actions: AtomicBool::new(false),
         })

@@ -31,6 +31,8 @@ const DELETE_WINDOW: usize = 64;
 /// A round reads at most this many of the markers that a node has not shown yet, and this many of those deleted last.
 const NEW_READS_MAX: usize = 24;
 const DELETED_READS_MAX: usize = 12;
+/// The same as the first limit at a new leader. In many systems, only a leader answers from its own copy.
+const LEADER_READS_MAX: usize = 96;
 
 #[derive(Debug, Default)]
 pub struct Markers {
@@ -59,6 +61,9 @@ struct NodeReads {
     /// The number of changes before the node's last complete round, and before its current one.
     checked_changes: usize,
     round_changes: usize,
+    /// The number of changes when it was last elected, and whether it has had no round since.
+    elected_changes: usize,
+    is_new_leader: bool,
     /// The markers that the round has yet to read, the next one last, and those that it is reading.
     queue: Vec<usize>,
     open: BTreeSet<usize>,
@@ -126,7 +131,9 @@ impl Markers {
             reads.round_changes = self.changes.len();
             let new = &self.changes[reads.checked_changes..];
             let mut numbers = deleted.clone();
-            numbers.extend(new.iter().rev().step_by(new.len().div_ceil(NEW_READS_MAX).max(1)));
+            let limit =
+                if std::mem::take(&mut reads.is_new_leader) { LEADER_READS_MAX } else { NEW_READS_MAX };
+            numbers.extend(new.iter().rev().step_by(new.len().div_ceil(limit).max(1)));
             // After the suspects, the newest come first: a node that shows one has no excuse for lacking an older one.
             reads.queue = numbers.difference(&suspects).chain(&suspects).copied().collect();
         }
@@ -135,6 +142,14 @@ impl Markers {
     /// Makes the next round at a node sample all markers, since a restart may have cost those that it has shown.
     pub fn note_restart(&mut self, node: NodeId) {
         self.nodes.entry(node).or_default().checked_changes = 0;
+    }
+
+    /// Makes the next round at a node read the changes since its previous election. Its reads may have been forwarded.
+    pub fn note_election(&mut self, node: NodeId) {
+        let reads = self.nodes.entry(node).or_default();
+        reads.checked_changes = reads.checked_changes.min(reads.elected_changes);
+        reads.elected_changes = self.changes.len();
+        reads.is_new_leader = true;
     }
 
     /// Returns the nodes that lack a marker although they have a newer one, which a mere lag does not explain.

@@ -195,6 +195,31 @@ fn a_drawn_walk_slows_links_for_a_catch_up_and_its_replay_does_too() {
 
 #[test]
 #[ignore = "long"]
+fn a_walk_finds_the_lag_after_which_a_node_catches_up_in_another_way() {
+    let Some(example) = replicas() else { return };
+    let on_start = "missed = Path(shared_log).read_bytes()[os.path.getsize('position'):].count(b'\\n')\n\
+                    print('installing a snapshot' if missed > 300 else 'replaying the log', flush=True)\n";
+    example.edit(
+        "server.py",
+        "listener = ",
+        &format!("open('position', 'a').close()\n{on_start}listener = "),
+    );
+    example.edit(
+        "server.py",
+        "    applied = log.tell()\n",
+        "    applied = log.tell()\n    os.truncate('position', applied)\n",
+    );
+    example
+        .write("schedule", "set time 1s\nset rate 20\nset failover 100ms\n0 episode walk seed 1 for 600\n");
+    let summary = example.json("run --system . --schedule schedule", 0);
+    let walk = &summary["coverage"]["episodes"][0];
+    assert!(walk["evidence"].to_string().contains("a catch-up looks different after 640 writes"), "{walk}");
+    assert!(example.read("ordeal-runs/latest/schedule").contains(" fill to 160 "));
+    assert!(summary["coverage"]["steps"]["kill follower"].as_u64() > Some(0), "{summary}");
+}
+
+#[test]
+#[ignore = "long"]
 fn a_disconnected_node_loses_its_connections_while_its_links_are_blocked() {
     if !require(&[
         Need::PacketFaults,

@@ -71,6 +71,10 @@ impl Adapter for StoreAdapter {
         options.draw_workload(&Vec::from_iter(registry::general().skip(1).map(|builtin| builtin.name)), rng);
     }
 
+    fn workloads(&self) -> Vec<String> {
+        registry::general().map(|builtin| builtin.name.to_owned()).collect()
+    }
+
     fn complete(&self, mut options: Options) -> anyhow::Result<Options> {
         options.infer_workload();
         let name = options.settings().workload;

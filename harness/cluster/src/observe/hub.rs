@@ -87,8 +87,6 @@ struct State {
     /// The memory of earlier runs, and of this one.
     earlier: Memory,
     own: Memory,
-    /// The classes, pairs of calls and assertions that neither memory had.
-    novelty: u64,
     situation: String,
     journal: Journal,
     nodes: BTreeMap<NodeId, Node>,
@@ -113,7 +111,6 @@ struct Node {
     leads: Option<bool>,
     /// When the latest write was sent that its current start has acknowledged.
     last_write_sent: Option<Instant>,
-    last_call: u32,
     exits: u64,
 }
 
@@ -229,13 +226,6 @@ impl Hub {
         if !template.is_empty() {
             self.state.locked().observe((self.clock)(), node, Kind::Log, &[line, &template]);
         }
-    }
-
-    /// Reports that one of the system's own assertions has held.
-    pub fn reached(&self, assertion: String) {
-        let mut state = self.state.locked();
-        let is_known = state.earlier.assertions.contains(&assertion);
-        state.novelty += u64::from(state.own.assertions.insert(assertion) && !is_known);
     }
 
     pub fn listen(&self, listener: Listener) {
@@ -387,11 +377,6 @@ impl Hub {
         self.with_own(|own| own.class_mut(class).map(|class| *class.struck.entry(label).or_default() += 1));
     }
 
-    /// Returns the number of classes, pairs of calls and assertions that were new when they were seen.
-    pub fn novelty(&self) -> u64 {
-        self.state.locked().novelty
-    }
-
     /// Returns the nodes that have changed a file on their simulated disks while they served.
     pub fn writers(&self) -> BTreeSet<NodeId> {
         self.state.locked().writers.clone()
@@ -485,15 +470,7 @@ impl State {
             Some(count) => *count += 1,
             None => _ = class.seen.insert(situation.to_owned(), 1),
         }
-        let n = Class::times_seen(class);
-        self.journal.add(at_ns, seen, n);
-        self.novelty += u64::from(n == 1 && self.earlier.class(seen.class).is_none());
-        if let (Kind::Call(..), Some(node)) = (seen.kind, self.nodes.get_mut(&seen.node)) {
-            let hash = crc32fast::hash(seen.class.as_bytes());
-            let pair = std::mem::replace(&mut node.last_call, hash).rotate_left(1) ^ hash;
-            self.novelty +=
-                u64::from(self.own.add_call_pair(pair) && !self.earlier.call_pairs.contains(&pair));
-        }
+        self.journal.add(at_ns, seen, Class::times_seen(class));
     }
 
     fn new_id(&mut self) -> u64 {
@@ -577,21 +554,6 @@ mod tests {
             assert_eq!(held.join().unwrap(), Release::Fail(Errno::EIO));
         });
         assert_eq!(hub.memory().class("sync wal/#.log").map(Class::times_seen), Some(2));
-    }
-
-    #[test]
-    fn only_what_no_run_has_seen_is_new() {
-        let (first, second) = (hub(), hub());
-        first.log(NODE, "sent 7 bytes");
-        first.reached("retried".to_owned());
-        second.remember(first.memory());
-        let before = second.novelty();
-        second.log(NODE, "sent 8 bytes");
-        assert_eq!(second.novelty(), before);
-        second.log(NODE, "lost 8 bytes");
-        assert_eq!(second.novelty(), before + 1);
-        ["retried", "timed out", "timed out"].iter().for_each(|name| second.reached((*name).to_owned()));
-        assert_eq!(second.novelty(), before + 2);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! What runs have seen and struck. A run starts from the memory of earlier ones, if it has a `--memory` file, and
 //! adds its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -15,9 +15,7 @@ const FILE_BYTES_MAX: u64 = 32 << 20;
 /// The limits for each system. Log templates and turns count apart, so that a noisy log or many ports cannot displace the
 /// calls.
 const CLASSES_MAX: usize = 512;
-const CALL_PAIRS_MAX: usize = 16_384;
 const FAILOVERS_MAX: usize = 1_024;
-const ASSERTIONS_MAX: usize = 4_096;
 
 /// The memory of one system.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,14 +24,9 @@ pub struct Memory {
     /// The classes of events other than log lines.
     pub events: BTreeMap<String, Class>,
     pub templates: BTreeMap<String, Class>,
-    /// A hash of each pair of classes that a node has called one after the other.
-    pub call_pairs: BTreeSet<u32>,
     /// The latest failover time under each hash of the settings.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub failovers_ms: BTreeMap<String, u64>,
-    /// The system's own assertions that have held.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub assertions: BTreeSet<String>,
 }
 
 /// The counts of one class of events.
@@ -85,11 +78,6 @@ impl Memory {
         classes.get_mut(name)
     }
 
-    /// Adds a pair if there is room, and returns whether it is new.
-    pub(super) fn add_call_pair(&mut self, pair: u32) -> bool {
-        self.call_pairs.len() < CALL_PAIRS_MAX && self.call_pairs.insert(pair)
-    }
-
     /// Adds the counts of other runs.
     pub fn add(&mut self, other: &Memory) {
         self.combine(other, u64::saturating_add);
@@ -108,10 +96,6 @@ impl Memory {
             join_all(&mut own.struck, &class.struck);
             own.missed = join(own.missed, class.missed);
         }
-        other.call_pairs.iter().for_each(|&pair| _ = self.add_call_pair(pair));
-        let room = ASSERTIONS_MAX.saturating_sub(self.assertions.len());
-        self.assertions
-            .extend(Vec::from_iter(other.assertions.difference(&self.assertions).take(room).cloned()));
         self.failovers_ms.extend(other.failovers_ms.clone());
         while self.failovers_ms.len() > FAILOVERS_MAX {
             self.failovers_ms.pop_first();

@@ -294,4 +294,10 @@ impl Disk {
     pub fn syncs(&self) -> u64 {
         self.device.state.locked().syncs
     }
+
+    /// Returns the number of changes that a lack of space has refused.
+    #[must_use]
+    pub fn refusals(&self) -> u64 {
+        self.device.state.locked().refusals
+    }
 }

@@ -65,6 +65,8 @@ pub(super) struct State {
     pub(super) failed: u64,
     /// The blocks that are left, if the disk is full or nearly so.
     pub(super) free_blocks: Option<usize>,
+    /// The number of changes for which those were too few.
+    pub(super) refusals: u64,
     /// Added to each sync.
     pub(super) delay: Duration,
     /// Added too, but no fault: it outlasts restarts.
@@ -123,7 +125,9 @@ impl State {
             }
         }
         let shorter = match &mut self.free_blocks {
-            Some(free_blocks) => space::take(&self.tree, change, free_blocks)?,
+            Some(free_blocks) => {
+                space::take(&self.tree, change, free_blocks).inspect_err(|_| self.refusals += 1)?
+            }
             None => None,
         };
         let change = shorter.as_ref().unwrap_or(change);

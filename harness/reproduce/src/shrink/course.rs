@@ -154,9 +154,7 @@ impl Course {
     pub(super) fn name(&self, position: usize) -> String {
         let fault = &self.faults[position];
         match self.step(fault) {
-            Some(step) => {
-                WalkStep { wait_percent: 0, writes: 0, fills_log: false, ..step.clone() }.to_string()
-            }
+            Some(step) => WalkStep { wait_percent: 0, writes: 0, fill: None, ..step.clone() }.to_string(),
             None => self.schedule.entries[fault.entry].item.to_string(),
         }
     }

@@ -66,7 +66,7 @@ pub(super) fn of(original: &Schedule, usual: &UsualParameters) -> Vec<Simplifica
         }
     }
     add("steps without strikes", Box::new(drop_strikes));
-    add("no filling of the log", Box::new(|schedule| each_step(schedule, |step| step.fills_log = false)));
+    add("no filling of the log", Box::new(|schedule| each_step(schedule, |step| step.fill = None)));
     if !has_episodes(&original.entries) {
         add("one group", Box::new(use_one_group));
         add("fewer clients", Box::new(halve_clients));

@@ -150,11 +150,13 @@ impl Walk {
                 last.wait_percent =
                     last.wait_percent.max(dropped.wait_percent.min(INHERITED_WAIT_PERCENT_MAX));
             }
-            last.fills_log |= dropped.fills_log && !self.away.is_empty();
+            if !self.away.is_empty() {
+                last.fill = last.fill.max(dropped.fill);
+            }
         } else {
             last.writes = last.writes.saturating_add(dropped.writes);
             last.wait_percent = (last.wait_percent + dropped.wait_percent).min(WAIT_PERCENT_MAX);
-            last.fills_log |= dropped.fills_log;
+            last.fill = last.fill.max(dropped.fill);
         }
         // A degradation has ended with the step that followed it.
         if is_degraded {

@@ -78,6 +78,12 @@ pub struct Coverage {
     pub reached: BTreeMap<String, u64>,
     /// The goals that the run could have reached and did not.
     pub never_reached: Vec<String>,
+    /// How often each step that its walks could take has taken effect. A night counts them in its ledger instead.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub steps: BTreeMap<String, u64>,
+    /// The workloads of the system that the run did not have.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unused_workloads: Vec<String>,
     /// The episodes, in order.
     pub episodes: Vec<EpisodeSpan>,
     /// Both sides of each class of file-system call that the nodes made.

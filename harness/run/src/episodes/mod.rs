@@ -94,7 +94,7 @@ pub(super) fn run(
         entries.push(scheduler::Entry {
             name: &planned.name,
             has_priority,
-            is_main: cx.is_mainly_walks() && planned.name == WALK,
+            is_main: is_focused && planned.name == WALK,
             kind: if is_focused && !has_priority { None } else { catalogue::main_kind(*script) },
             start: if must_run { Some(Duration::from_millis(entry.at_ms)) } else { None },
             recorded: Duration::from_millis(entry.for_ms),
@@ -228,6 +228,7 @@ fn run_one(
     {
         audit.resume(cx.cluster);
     }
+    cx.search.has_unused_nodes = name != WALK;
     let sequence = executed_sequence(cx);
     let conditions = sequence.conditions.to_string();
     let walk_length = Some(sequence.walk.len()).filter(|length| *length > 0);

@@ -4,7 +4,8 @@
 //! measures the failover time, has the basic episodes, and then one for each fault kind. In a system with several roles,
 //! it has one for each role and kind: a kill of each role, then each other kind once, then each a second time, and so on.
 //!
-//! A run with `--vary episodes` is one of many, which cover the kinds between them. Its rounds have only a few episodes.
+//! A run with `--vary episodes` is one of many, which cover the kinds between them. Its rounds have each
+//! episode once, with walks between them.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -29,14 +30,11 @@ use super::scope::{Scope, action_episodes};
 const EPISODE_MS_MIN: u64 = 250;
 /// The episode that measures the failover time if those that are meant for it cannot run.
 const CRASH: &str = "crash-leader";
-/// The episodes that find most in a new system: the loss of the leader, a partition, and a crash of all nodes.
-const BASICS: [&str; 4] = [CRASH, "crash-node", "partition", "restart-all"];
-/// The number of episodes besides the walk in a round of a run with `--vary episodes`.
-const FOCUS: usize = 3;
-/// Such a run draws the number of walks in a round from these. A walk takes as long as several other episodes.
-const FOCUS_WALKS: [usize; 6] = [0, 3, 12, 12, 24, 24];
-/// The same in a replicated system, where the order of faults matters most.
-const REPLICATED_WALKS: [usize; 6] = [1, 6, 12, 24, 24, 24];
+/// The episodes that find most in a new system: the loss of the leader, a partition, and a crash of all nodes. A walk then
+/// takes many distinct steps in the time of a few episodes.
+const BASICS: [&str; 5] = [CRASH, "crash-node", "partition", "restart-all", WALK];
+/// A run with `--vary episodes` has a walk after this many other episodes. It takes about twice their time.
+const EPISODES_PER_WALK: usize = 3;
 const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
 const FURTHER_ROLE_TIME: Duration = Duration::from_secs(10);
 
@@ -124,13 +122,8 @@ impl Planner<'_> {
         let is_focused = options.varies(Variation::Episodes) && !options.auto_time;
         if is_focused {
             let kills = column(&round, FaultKind::Kill, &scope);
+            round.dedup();
             round.shuffle(&mut rng);
-            let mut candidates = round.clone();
-            if options.nemesis.is_empty() {
-                candidates.retain(|name| !has(name, Redundant));
-            }
-            let walks = if is_replicated(&roles) { REPLICATED_WALKS } else { FOCUS_WALKS };
-            let focused = focus(&candidates, walks[rng.random_range(0..walks.len())]);
             let mut opening = Vec::new();
             for wanted in &first {
                 if let Some(&name) = round.iter().find(|name| is_named(name, wanted)) {
@@ -141,7 +134,7 @@ impl Planner<'_> {
                 opening.extend(kills);
             }
             // A walk measures with its first step.
-            let opens_with_walk = opening.is_empty() && focused.contains(&WALK);
+            let opens_with_walk = opening.is_empty() && round.contains(&WALK);
             if measures
                 && !opens_with_walk
                 && let Some(name) = first_measurement(&round)
@@ -149,17 +142,23 @@ impl Planner<'_> {
                 opening.insert(0, name);
             }
             // A slow system may get no further.
-            if focused.contains(&WALK) && !opening.contains(&WALK) {
+            if round.contains(&WALK) && !opening.contains(&WALK) {
                 opening.push(WALK);
             }
             append(&mut plan, &opening, &mut rng);
-            round = focused;
+            if options.nemesis.is_empty() {
+                round.retain(|name| !has(name, Redundant));
+            }
         }
 
         // 3. Shuffled rounds fill the plan. The one that opens it has the most important episodes at its start.
         while !round.is_empty() && (plan.len() as u64) < length {
             round.shuffle(&mut rng);
-            if plan.is_empty() && !is_focused {
+            if is_focused {
+                append(&mut plan, &with_walks(&round), &mut rng);
+                continue;
+            }
+            if plan.is_empty() {
                 let one_of_each = open(&mut round, &first, measures, roles.len() == 1, &mut rng);
                 if roles.len() > 1 {
                     append(&mut plan, &with_cells(&round, one_of_each, &scope), &mut rng);
@@ -350,23 +349,13 @@ fn column<'a>(round: &[&'a str], kind: FaultKind, scope: &Scope<'_>) -> Vec<&'a 
     column
 }
 
-/// Narrows a shuffled round to walks and a few other episodes. One with more weight is more likely to stay.
-fn focus<'a>(round: &[&'a str], walks: usize) -> Vec<&'a str> {
-    let mut chosen = Vec::new();
-    // In a run without power losses, this episode brings the simulated disk, on which a walk finds its crash points.
-    if walks > 0 && round.contains(&KILL_POINT) {
-        chosen.push(KILL_POINT);
+/// Spreads walks evenly over a round, if it has any.
+fn with_walks<'a>(round: &[&'a str]) -> Vec<&'a str> {
+    let others = Vec::from_iter(round.iter().copied().filter(|name| *name != WALK));
+    if others.is_empty() || others.len() == round.len() {
+        return round.to_vec();
     }
-    for &name in round {
-        if chosen.len() < FOCUS && name != WALK && !chosen.contains(&name) {
-            chosen.push(name);
-        }
-    }
-    if round.contains(&WALK) {
-        let walks = if chosen.is_empty() { 1 } else { walks };
-        chosen.extend(std::iter::repeat_n(WALK, walks));
-    }
-    chosen
+    others.chunks(EPISODES_PER_WALK).flat_map(|episodes| [episodes, &[WALK]].concat()).collect()
 }
 
 fn first_measurement<'a>(round: &[&'a str]) -> Option<&'a str> {
@@ -443,10 +432,10 @@ mod tests {
             );
             assert!(names[..2].iter().any(|name| has(name, MeasuresFailover)), "{names:?}");
             assert!(names[..3].contains(&options.first[0]), "{names:?}");
-            for basic in [CRASH, "partition", "restart-all"] {
-                assert!(names[..5].iter().any(|name| name == basic), "{names:?}");
+            for basic in [CRASH, "partition", "restart-all", WALK] {
+                assert!(names[..6].iter().any(|name| name == basic), "{names:?}");
             }
-            let opening = &names[..FaultKind::families().count() + 4];
+            let opening = &names[..FaultKind::families().count() + 5];
             assert!(opening.iter().any(|name| cell_kind(find(name).unwrap()) == Some("stop")), "{names:?}");
             let kinds = Vec::from_iter(opening.iter().filter_map(|it| main_kind(find(it)?)));
             assert!(FaultKind::families().all(|kind| kinds.contains(&kind)), "{names:?}");
@@ -518,20 +507,17 @@ mod tests {
     }
 
     #[test]
-    fn a_focused_plan_measures_once_and_then_repeats_walks_and_three_episodes() {
+    fn a_focused_plan_measures_once_and_then_has_each_episode_once_between_walks() {
         let options =
             Options { vary: vec![Variation::All], first: vec!["figure-8".to_owned()], ..Options::default() };
-        let mut sets = std::collections::BTreeSet::new();
         for seed in 0..20 {
             let settings = Options::default().settings_for(seed, FaultKind::families().collect::<Vec<_>>());
             let plan = draw(&settings, &options, &Capabilities::default(), false);
             let names = Vec::from_iter(plan.iter().map(|planned| planned.episode().unwrap().name.clone()));
             assert!(has(&names[0], MeasuresFailover) && names[1] == "figure-8", "{names:?}");
-            let set = std::collections::BTreeSet::from_iter(names[2..].iter().cloned());
-            assert_eq!(set.iter().filter(|name| *name != WALK).count(), FOCUS, "{set:?}");
-            sets.insert(set);
+            assert!(names[2..30].iter().step_by(4).all(|name| name == WALK), "{names:?}");
+            assert_eq!(std::collections::BTreeSet::from_iter(&names[2..30]).len(), 22, "{names:?}");
         }
-        assert!(sets.iter().filter(|set| set.contains(WALK)).count() > 10, "{sets:?}");
     }
 
     #[test]

@@ -54,6 +54,11 @@ impl Check<'_> {
         duties
     }
 
+    /// Returns whether a node must take writes whoever leads.
+    pub(crate) fn owes_writes(&self, node: NodeId) -> bool {
+        self.duties.classes.contains(&(node, Class::Writes))
+    }
+
     /// Notes what the clients have seen of `nodes` since the check began.
     pub(super) fn ask_clients(&mut self, nodes: &[NodeId]) {
         let Some(clients) = self.clients else { return };

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use ordeal_plan::flags::FlagValue;
+use ordeal_search::Portion;
 use serde::{Deserialize, Serialize};
 
 /// The default is right for a person who waits for one run.
@@ -20,6 +21,9 @@ pub struct Guidance {
     pub sought: Option<String>,
     /// Classes of events at which the run chooses no strike.
     pub avoided_events: Vec<String>,
+    /// The file with the sequences of steps that the night has covered, and its shard's part of the rest.
+    pub ledger: Option<PathBuf>,
+    pub portion: Portion,
     pub skipped_replays: SkippedReplays,
     /// The number of jobs among which the cores are divided.
     pub jobs: Option<usize>,

@@ -58,6 +58,11 @@ pub trait Adapter: Send + Sync {
         Ok(settings.node_ids())
     }
 
+    /// Returns the workloads that it lists as its own.
+    fn workloads(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns the size of its smallest cluster.
     fn nodes_min(&self) -> u32 {
         1

@@ -8,12 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use ordeal_base::rng::{Stream, derive, generator};
-use ordeal_plan::FaultKind::{
-    Damage, Disk, Kill, KillMover, Members, Packets, Partition, Pause, Power, Transfer,
-};
-use ordeal_plan::{
-    ActionInterval, FaultKind, KindSet, Mix, Options, RATE_MAX, SIZE_KB_MAX, Variation, WorkloadName,
-};
+use ordeal_plan::{ActionInterval, Mix, Options, RATE_MAX, SIZE_KB_MAX, Variation, WorkloadName};
 use ordeal_system::{Capabilities, Feature};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -44,18 +39,6 @@ const WRITE_ONCE_PER_SECOND: u64 = 60;
 const BURST_PERIOD_MS: Range<f64> = 200.0..2_000.0;
 const ACTION_INTERVAL_MS: Range<f64> = 200.0..5_000.0;
 const ACTION_OFF_PROBABILITY: f64 = 0.25;
-/// The shares of the runs with all kinds, with a few that include disk faults, and without crashes. The other runs have
-/// crashes on sound disks.
-const ALL_KINDS_SHARE: f64 = 0.2;
-const DISK_SHARE: f64 = 0.3;
-const NO_CRASHES_SHARE: f64 = 0.25;
-const SURVIVABLE_PROBABILITY: f64 = 0.7;
-const PACKETS_PROBABILITY: f64 = 0.75;
-/// The most kinds that a run draws, unless it gets all.
-const KINDS_MAX: usize = 4;
-/// The kinds that take a node away. Every run has one of them.
-const MAIN_KINDS: [FaultKind; 4] = [Kill, Power, Partition, Pause];
-const CRASHES: [FaultKind; 5] = [Kill, Power, Disk, Damage, KillMover];
 
 /// Returns the generator for one variation. Each has its own, so that fixing one condition changes no other.
 pub(super) fn generator_of(options: &Options, variation: Variation) -> Option<Pcg64Mcg> {
@@ -163,76 +146,6 @@ pub(super) fn action_intervals(system: &Capabilities, rng: &mut Pcg64Mcg) -> Vec
     intervals
 }
 
-/// Narrows the available kinds to a few families, and to those that are `required`.
-pub(super) fn fault_kinds(
-    available: KindSet,
-    required: &[FaultKind],
-    seed: u64,
-    rng: &mut Pcg64Mcg,
-) -> KindSet {
-    // 1. Some scripts need many kinds at once.
-    let position = Rotation::FaultKinds.position(seed);
-    if position < ALL_KINDS_SHARE {
-        return available;
-    }
-
-    // 2. Only disk faults run a node's error handling, but they hide other bugs by ending its process. Any restart clears
-    // the state in memory, in which many bugs build up. A single node has little else to offer.
-    let mut families = available.families();
-    let has_disk_faults = position < ALL_KINDS_SHARE + DISK_SHARE && families.contains(&Disk);
-    if position >= 1.0 - NO_CRASHES_SHARE && families.contains(&Partition) {
-        families.retain(|family| !CRASHES.contains(family));
-    } else {
-        families.retain(|family| *family != Disk);
-    }
-
-    // 3. Take one main kind: a crash, if the run may have one.
-    let weight = |family: &FaultKind| match family {
-        Kill | Partition => 6,
-        Power | Pause => 4,
-        Packets | Members | Transfer => 2,
-        _ => 1,
-    };
-    let mut main = families.clone();
-    main.retain(|family| MAIN_KINDS.contains(family));
-    if main.iter().any(|family| CRASHES.contains(family)) {
-        main.retain(|family| CRASHES.contains(family));
-    }
-    let Ok(&first) = main.choose_weighted(rng, weight) else { return available };
-    let mut chosen = [required, &[first]].concat();
-    if has_disk_faults {
-        chosen.push(Disk);
-    }
-
-    // 4. Mostly add one that a node survives. It then catches up by other code, and no start takes the run's time.
-    let mut survivable = families.clone();
-    survivable.retain(|family| [Partition, Pause].contains(family));
-    if CRASHES.contains(&first)
-        && families.contains(&Partition)
-        && rng.random_bool(SURVIVABLE_PROBABILITY)
-        && let Ok(&family) = survivable.choose_weighted(rng, weight)
-    {
-        chosen.push(family);
-    }
-
-    // 5. Mostly add packet faults too. With their resets, a walk takes nodes away without waiting for a timeout.
-    if families.contains(&Partition) && families.contains(&Packets) && rng.random_bool(PACKETS_PROBABILITY) {
-        chosen.push(Packets);
-    }
-
-    // 6. Add a few others, and the kinds that a migration needs.
-    let others_min = if has_disk_faults { 0 } else { 1 };
-    let others_max = KINDS_MAX - (chosen.len() - required.len());
-    for _ in 0..rng.random_range(others_min..=others_max) {
-        families.retain(|family| !chosen.contains(family));
-        if let Ok(&family) = families.choose_weighted(rng, weight) {
-            chosen.push(family);
-        }
-    }
-    chosen.extend(families.iter().filter(|family| family.is_of_groups()));
-    available.filter(|kind| chosen.contains(&kind.family()) || kind.is_background())
-}
-
 /// Draws a number with a uniform order of magnitude.
 #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
 fn log_uniform(range: Range<f64>, rng: &mut Pcg64Mcg) -> u32 {
@@ -297,35 +210,5 @@ mod tests {
                 assert!(low == 1 || low == 2, "from seed {first}");
             }
         }
-    }
-
-    #[test]
-    fn any_three_consecutive_runs_have_one_with_disk_faults_and_one_without() {
-        let has_disk_faults = |seed: &u64| {
-            let kinds = fault_kinds(KindSet::all(), &[], *seed, &mut generator(*seed, Stream::Swarm));
-            kinds.families().contains(&Disk)
-        };
-        for first in 0..300 {
-            let runs = (first..first + 3).filter(has_disk_faults).count();
-            assert!(runs == 1 || runs == 2, "from seed {first}");
-        }
-    }
-
-    #[test]
-    fn most_runs_have_few_kinds_and_some_have_no_crashes() {
-        let available = KindSet::all().filter(|kind| !kind.family().is_of_groups());
-        let mut few = 0;
-        let mut without_crashes = 0;
-        for seed in 0..300 {
-            let mut rng = generator(seed, Stream::Swarm);
-            let families = fault_kinds(available, &[FaultKind::Clocks], seed, &mut rng).families();
-            assert!(
-                families.contains(&FaultKind::Clocks)
-                    && families.iter().any(|kind| MAIN_KINDS.contains(kind))
-            );
-            few += u32::from(families.len() <= 5);
-            without_crashes += u32::from(families.iter().all(|kind| !CRASHES.contains(kind)));
-        }
-        assert!(few > 180 && (50..100).contains(&without_crashes), "{few} and {without_crashes}");
     }
 }

@@ -249,6 +249,10 @@ impl Adapter for FileAdapter {
         self.summary.captures_values
     }
 
+    fn workloads(&self) -> Vec<String> {
+        self.summary.workloads.clone()
+    }
+
     fn nodes_min(&self) -> u32 {
         self.summary.min_nodes.unwrap_or(1)
     }

@@ -224,7 +224,8 @@ impl LoadedRequest {
                 wanted.named.contains(kind) || roles.iter().any(|role| role.kinds().can_inject(kind))
             });
             let required = self.required_families(options);
-            available.kinds = draw::fault_kinds(usable, &required, settings.seed, &mut rng);
+            let position = draw::Rotation::FaultKinds.position(settings.seed);
+            available.kinds = ordeal_search::swarm::fault_kinds(usable, &required, position, &mut rng);
             if !available.kinds.families().contains(&FaultKind::Power) {
                 options.audit = self.flags.audit;
             }

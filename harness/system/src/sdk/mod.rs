@@ -135,8 +135,6 @@ struct State {
     by_id: BTreeMap<(String, &'static str), Assertion>,
     /// Without `all`.
     counts: Assertions,
-    /// The goals that were reached since the last poll.
-    reached: Vec<String>,
     setup: SetupState,
     quiet_until: Option<Instant>,
     /// Mounted with the first outlet, if the machine allows it.
@@ -248,8 +246,8 @@ impl Collector {
         Ok(Some(Outlet { id, parent, append_only }))
     }
 
-    /// Reads what has been written. Returns the goals that were reached for the first time.
-    pub fn poll(&self) -> Vec<String> {
+    /// Reads what has been written.
+    pub fn poll(&self) {
         let mut state = self.state.locked();
         let mut open = std::mem::take(&mut state.open);
         state.polls += 1;
@@ -259,7 +257,6 @@ impl Collector {
         let count = if state.polls.is_multiple_of(FULL_POLL_INTERVAL) { usize::MAX } else { RECENT_OUTLETS };
         open.values_mut().rev().take(count).for_each(|source| self.read(&mut state, source, false));
         state.open = open;
-        std::mem::take(&mut state.reached)
     }
 
     /// Reads the rest of an outlet whose process has ended, and removes it.
@@ -362,9 +359,6 @@ impl State {
         }
         let old =
             self.by_id.entry(key).or_insert_with(|| Assertion { held: 0, failure: None, ..new.clone() });
-        if old.held == 0 && new.held > 0 {
-            self.reached.push(old.situation());
-        }
         old.held += new.held;
         if old.failure.is_none() && new.failure.is_some() {
             // Several lines of code may share a message.

@@ -1,7 +1,7 @@
 //! Lets an absent follower fall so far behind that it needs a snapshot.
 //!
 //! The clients' own writes are enough for a system that keeps a short log. For one that declares a longer
-//! `snapshot_lag`, further clients fill the log with writes outside the history.
+//! `snapshot_lag`, or whose lag a walk has found, further clients fill the log with writes outside the history.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -10,8 +10,10 @@ use ordeal_base::latch::Latch;
 use ordeal_base::threads::alongside;
 use ordeal_client::wire::NodeId;
 use ordeal_history::Outcome;
-use ordeal_system::Gauge;
+use ordeal_plan::FILL_WRITES_MAX;
+use ordeal_system::op::Op;
 use ordeal_system::op::probe::{PROBE_KEY, probe_write};
+use ordeal_system::{Gauge, Routing};
 
 use super::conditions::whole;
 use super::{Context, Step};
@@ -23,8 +25,12 @@ const TRAILING_ENTRIES: u64 = 40;
 const SNAPSHOT_TIME: Duration = Duration::from_secs(3);
 /// Up to this many writes fit into any episode.
 pub(crate) const SHORT_LAG_MAX: u64 = 1_000;
-/// More writes would take the time of a whole run.
-const LAG_MAX: u64 = 20_000;
+const LAG_MAX: u64 = FILL_WRITES_MAX as u64;
+/// The writes that a leader gets once it is cut off, and the failover times for which each waits for an answer.
+const TAIL_WRITES: u32 = 24;
+const TAIL_WRITE_FAILOVERS: f64 = 0.005;
+/// It stops getting them after this many failover times, since it will soon step down.
+const TAIL_FAILOVERS: f64 = 0.25;
 const LONG_FILL_TIME: Duration = Duration::from_secs(20);
 /// Longer fills get one part in this many of a run's time.
 const LONG_FILL_DIVISOR: u32 = 4;
@@ -41,25 +47,44 @@ impl Context<'_> {
         let left_at = self.view(node).map_or(0, |view| view.last);
         let writes_before = self.clients.writes();
         self.commit(TRAILING_ENTRIES)?;
-        if self.outrun_log(node, self.clients.writes() - writes_before)? {
+        if self.outrun_log(node, self.capabilities.snapshot_lag, self.clients.writes() - writes_before)? {
             return Ok(());
         }
         self.await_snapshot(node, left_at)
     }
 
-    /// Adds to the `missed` writes until they exceed the declared lag. Returns whether that was possible.
-    pub(crate) fn outrun_log(&mut self, node: NodeId, missed: u64) -> Step<bool> {
-        let lag = self.capabilities.snapshot_lag;
-        if lag == 0 || !self.capabilities.takes_probe_writes || !self.can_outrun_log() {
+    /// Adds to the `missed` writes until they exceed a lag. Returns whether that was possible.
+    pub(crate) fn outrun_log(&mut self, node: NodeId, lag: u64, missed: u64) -> Step<bool> {
+        if lag == 0 || !self.capabilities.takes_probe_writes || !self.can_outrun(lag) {
             return Ok(false);
         }
         // A node may take its snapshot a few entries late.
         let needed = lag + lag.min(TRAILING_ENTRIES) / 4;
-        self.fill_log(node, needed.saturating_sub(missed))
+        self.fill_log(node, needed.saturating_sub(missed), lag > SHORT_LAG_MAX)
     }
 
-    /// Returns whether there is time for the writes after which a follower needs a snapshot.
+    /// Sends writes outside the history to a leader that is cut off. Its few clients would each wait for one answer, so
+    /// its log would hardly differ from that of its successor.
+    pub(crate) fn lengthen_tail(&self, leader: NodeId) {
+        if !self.capabilities.takes_probe_writes || !self.cluster.serving_nodes().contains(&leader) {
+            return;
+        }
+        let setup = client_setup(self.cluster, self.run.spec.settings(), leader);
+        let Ok(mut client) = self.cluster.system().connect(setup, Routing::Replica) else { return };
+        let end = Instant::now() + self.failover().mul_f64(TAIL_FAILOVERS);
+        let write = Op::of_call(PROBE_KEY, probe_write());
+        for _ in (0..TAIL_WRITES).take_while(|_| Instant::now() < end) {
+            client.invoke(&write, Instant::now() + self.failover().mul_f64(TAIL_WRITE_FAILOVERS));
+        }
+    }
+
+    /// Returns whether there is time for the declared writes after which a follower needs a snapshot.
     pub(crate) fn can_outrun_log(&self) -> bool {
+        self.can_outrun(self.capabilities.snapshot_lag)
+    }
+
+    /// Returns whether there is time for this many writes.
+    pub(crate) fn can_outrun(&self, lag: u64) -> bool {
         // A trap would hold a call for all that time, and other fault kinds come first.
         let is_busy = self.trap.is_some() || self.allowance.waiting_kinds > 0;
         // Earlier fills show that another takes less.
@@ -69,7 +94,6 @@ impl Context<'_> {
         }
         let has_time = self.long_fill_time * LONG_FILL_DIVISOR <= self.elapsed()
             && self.real_time_left().is_none_or(|left| left >= expected);
-        let lag = self.capabilities.snapshot_lag;
         lag <= SHORT_LAG_MAX
             || (lag <= LAG_MAX && self.capabilities.takes_probe_writes && has_time && !is_busy)
     }
@@ -82,8 +106,7 @@ impl Context<'_> {
     }
 
     /// Sends writes to the nodes that are up, and returns whether enough succeeded. The time is not the episode's own.
-    fn fill_log(&mut self, node: NodeId, needed: u64) -> Step<bool> {
-        let is_long = self.capabilities.snapshot_lag > SHORT_LAG_MAX;
+    fn fill_log(&mut self, node: NodeId, needed: u64, is_long: bool) -> Step<bool> {
         let limit = if is_long { LONG_FILL_TIME } else { SNAPSHOT_TIME };
         let left = self.time_left();
         self.allow(left + limit);

@@ -38,6 +38,7 @@ use rand_pcg::Pcg64Mcg;
 
 use self::failover::Failover;
 use self::leaders::Leaders;
+use self::memory::SearchMemory;
 pub(super) use self::property::Property;
 use self::roles::{settings_of, timed_role};
 use self::time::{Allowance, Clock, Deadline};
@@ -133,6 +134,7 @@ pub struct Context<'a> {
     pub(super) conditions: Conditions,
     /// The turns of each activity that `interrupt` has had.
     pub(super) activities: BTreeMap<&'static str, u32>,
+    pub(super) search: SearchMemory,
     /// The time that the run has spent on filling long logs.
     pub(super) long_fill_time: Duration,
     /// Once this has fired, every wait ends early.
@@ -216,6 +218,7 @@ impl<'a> Context<'a> {
             given: Sequence::default(),
             done: Sequence::default(),
             steps_ns: Vec::new(),
+            search: SearchMemory::new(run.spec.guidance.ledger.clone()),
             long_fill_time: Duration::ZERO,
             trap: None,
             role_index,
@@ -421,6 +424,12 @@ impl<'a> Context<'a> {
             self.clients.trickle(true);
         }
         self.with_writes(|| check.has_recovered(node, limit))
+    }
+
+    /// Returns whether a node must take the workload's writes whoever leads, because all did before the first fault.
+    pub(super) fn owes_writes(&self, node: NodeId) -> bool {
+        self.clients.has_pinned_writers(node)
+            && Check::begin(self.run, self.cluster, Some(self.clients), &|| false).owes_writes(node)
     }
 
     /// Returns whether the current episode has a property.

@@ -48,10 +48,23 @@ pub(crate) fn crash_leader(cx: &mut Context<'_>) -> Step {
 
 /// Restarts the deciding voter right after its vote, and lets a candidate that missed the election ask again.
 pub(crate) fn restart_voter(cx: &mut Context<'_>) -> Step {
+    if cx.allows(FaultKind::Power) && cx.coin() {
+        vote_and_restart(cx, true)?;
+        // A trap may hold a call, during which the cluster cannot recover.
+        if cx.trap.is_some() {
+            return Ok(());
+        }
+        // While the disk stalled, the terms have moved apart, so the restart itself has not been tested.
+        cx.recover_midway()?;
+        cx.choose_leader()?;
+    }
+    vote_and_restart(cx, false)
+}
+
+/// If the voter's disk `stalls`, a correct one does not answer meanwhile.
+fn vote_and_restart(cx: &mut Context<'_>, stalls: bool) -> Step {
     let sides = cx.sides();
     cx.slow_links()?;
-    // A correct voter does not answer while its disk stalls.
-    let stalls = cx.allows(FaultKind::Power) && cx.coin();
     cx.isolate(&sides.leading)?;
     cx.clients.burst(cx.leader);
     if stalls {
@@ -61,10 +74,12 @@ pub(crate) fn restart_voter(cx: &mut Context<'_>) -> Step {
             cx.release_syncs()?;
         }
     }
-    let (winning, voter) = stop_next_leader(cx, &sides)?;
+    // The crash is quicker than a change of the links, and must come before the winner's first entry.
+    let (winning, voter) = next_leader(cx, &sides)?;
     let crash = if stalls { cx.cut_power(&voter)? } else { cx.crash(&voter)? };
     cx.isolate(&winning)?;
     cx.undo(crash)?;
+    cx.lengthen_tail(winning[0]);
     cx.replaced(winning[0], &cx.others(&winning)).map(drop)
 }
 
@@ -123,12 +138,17 @@ pub(crate) fn competing_candidates(cx: &mut Context<'_>) -> Step {
     }
 }
 
-/// With the leading side isolated, waits for a new leader and blocks every link before it replicates
-/// anything. Returns the winner's side, winner first, and the remaining voter.
+/// Like [`next_leader`], and blocks every link before the winner replicates anything.
 pub(crate) fn stop_next_leader(cx: &mut Context<'_>, sides: &Sides) -> Step<(Vec<NodeId>, Vec<NodeId>)> {
+    let parts = next_leader(cx, sides)?;
+    cx.block(|_, _| true)?;
+    Ok(parts)
+}
+
+/// With the leading side isolated, waits for a new leader. Returns the winner's side, winner first, and the remaining voter.
+fn next_leader(cx: &Context<'_>, sides: &Sides) -> Step<(Vec<NodeId>, Vec<NodeId>)> {
     let mut voters = [&sides.rest[..], &sides.pivot].concat();
     let winner = cx.elected(&voters)?;
-    cx.block(|_, _| true)?;
     voters.retain(|&node| node != winner);
     let Sides { leading, pivot, .. } = cx.sides_around(winner, &voters);
     Ok((leading, pivot))

@@ -4,26 +4,21 @@
 //! brings them back in overlapping order, moves the leader, changes the members, runs actions and strikes at crash points of
 //! the disk and the network. It knows nothing about the protocol.
 //!
-//! `walk_choice` draws each step from the state of the cluster, `walker` performs it, and
-//! `walk_load` drives the clients. The stored schedule has the steps, so a replay repeats them and `shrink` can drop some.
+//! `walk_search` asks [`ordeal_search`] for each step, `walker` performs it, and `walk_load` drives the clients. The stored
+//! schedule has the steps, so a replay repeats them and `shrink` can drop some.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use ordeal_client::wire::NodeId;
-use ordeal_plan::{Entry, LoadLevel, Verb, WalkStep};
+use ordeal_plan::{LoadLevel, Verb, WalkStep};
 
 use super::super::context::names::WALK;
 use super::super::context::{Context, Halt, Step};
-use super::walk_choice::{Choice, Chooser};
 use super::walk_openings::{self, Opening};
+use super::walk_search::Search;
 use super::walk_slowing::is_slowing;
-use super::walker::{Walker, note_left_out};
-
-/// The failover times that a step may need.
-const STEP_FAILOVERS: f64 = 2.0;
-/// A walk ends after this many steps in a row in which a majority took no write. The recovery check then says why.
-const STALLED_STEPS_MAX: u32 = 3;
+use super::walker::{Choice, Walker, note_left_out};
 
 /// The nodes that play the parts of those in written steps. Which node leads differs from run to run.
 #[derive(Default)]
@@ -68,8 +63,14 @@ fn walk_from(cx: &mut Context<'_>, opening: Option<Opening>) -> Step {
     let mut walker = Walker::begin(cx)?;
     // In a quiet walk, only the steps change anything. An action in the background could repair their damage unseen.
     cx.run.suspends_actions.store(cx.conditions.load == LoadLevel::Reads, Ordering::Relaxed);
-    let mut outcome =
-        if cx.given.walk.is_empty() { explore(cx, &mut walker, opening) } else { replay(cx, &mut walker) };
+    let mut outcome = if cx.given.walk.is_empty() {
+        cx.share_ledger();
+        let outcome = Search::new(cx, &mut walker).run(cx, opening);
+        cx.share_ledger();
+        outcome
+    } else {
+        replay(cx, &mut walker)
+    };
     if !matches!(outcome, Err(Halt::Failed(_))) {
         outcome = walker.absences.finish(cx);
     }
@@ -83,30 +84,6 @@ fn walk_from(cx: &mut Context<'_>, opening: Option<Opening>) -> Step {
         }
         _ => Err(cx.not_reached("no step injected a fault")),
     }
-}
-
-fn explore(cx: &mut Context<'_>, walker: &mut Walker, opening: Option<Opening>) -> Step {
-    let mut chooser = Chooser::new(cx, opening);
-    let is_main_episode = is_main_episode(cx);
-    let lost_before = cx.cluster.supervisor().lost().len();
-    while !chooser.is_done(cx.done.walk.len()) {
-        // Among many other episodes, a walk gets no more time than one of them.
-        if is_main_episode && cx.share().is_none() {
-            cx.renew();
-        }
-        if walker.stalled_steps >= STALLED_STEPS_MAX
-            || cx.cluster.supervisor().lost().len() > lost_before
-            || (walker.has_injected && !cx.has_time_for(STEP_FAILOVERS))
-        {
-            break;
-        }
-        let Some(choice) = chooser.next(cx, walker) else { break };
-        cx.steps_ns.push(cx.run.session.now_ns());
-        walker.perform(cx, &choice)?;
-        walker.find_leader(cx);
-        chooser.review(cx, walker);
-    }
-    Ok(())
 }
 
 fn replay(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
@@ -152,13 +129,6 @@ fn replay_step(
         step.node = mapping.resolve(&step, cx.leader, &walker.absences.present(cx));
     }
     walker.perform(cx, &Choice::unarmed(step))
-}
-
-/// Returns whether walks are at least a quarter of the plan.
-fn is_main_episode(cx: &Context<'_>) -> bool {
-    let entries = &cx.run.spec.entries;
-    let walks = entries.iter().filter_map(Entry::episode).filter(|episode| episode.name == cx.name).count();
-    4 * walks >= entries.len()
 }
 
 impl NodeMapping {

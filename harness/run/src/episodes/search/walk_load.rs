@@ -13,6 +13,8 @@ use super::super::context::{Context, Step};
 /// Once writes succeed, a step waits for more of them for this many failover times, or for the time below if that is longer.
 const WRITES_FAILOVERS: f64 = 0.3;
 const WRITES_TIME: Duration = Duration::from_millis(400);
+/// The longest wait for the writes that fill the last block of a file.
+const REFUSAL_TIME: Duration = Duration::from_millis(1_500);
 /// The interval between bursts while the cluster serves.
 const BURST_INTERVAL: Duration = Duration::from_millis(10);
 /// The bursts in one failover time while it may not. Requests then hang, and use up the clients.
@@ -51,6 +53,22 @@ impl<'c, 'a> WalkLoad<'c, 'a> {
         let limit = WRITES_TIME.div_duration_f64(cx.failover()).max(WRITES_FAILOVERS);
         self.write_until(limit, BURST_INTERVAL, || written() >= writes)?;
         Ok(true)
+    }
+
+    /// Waits up to `limit` failover times until a node has acknowledged more than `before` writes. Returns whether it has.
+    pub(super) fn await_write_at(&self, node: NodeId, before: u64, limit: f64) -> Step<bool> {
+        let has_written = || self.cx.clients.writes_acknowledged(node) > before;
+        self.write_until(limit, BURST_INTERVAL, has_written)?;
+        Ok(has_written())
+    }
+
+    /// Writes until a node has been refused space, or has exited. Returns whether that has happened.
+    pub(super) fn await_refusal(&self, node: NodeId) -> Step<bool> {
+        let cx = self.cx;
+        let before = cx.cluster.disks().refusals(node);
+        let is_refused = || cx.cluster.disks().refusals(node) > before || !cx.is_up(node);
+        self.write_until(REFUSAL_TIME.div_duration_f64(cx.failover()), BURST_INTERVAL, is_refused)?;
+        Ok(is_refused())
     }
 
     /// Keeps the clients writing for some failover times.

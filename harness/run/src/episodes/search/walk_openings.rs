@@ -1,14 +1,15 @@
-//! The episodes that are constraints on a walk: each fixes the first steps, and the walk ends with their follow-ups.
+//! The episodes that are constraints on a walk: each fixes the first steps, and the walk ends once
+//! the nodes that they have struck have been put to use.
 //!
 //! Like any walk, they are stored as steps, which `shrink` can drop.
 
 use ordeal_client::wire::NodeId;
 use ordeal_lab::clocks::ClockFault;
-use ordeal_plan::{Absence, Fault, FaultKind, Verb, Victims, WalkStep};
+use ordeal_plan::{Absence, Fault, FaultKind, Fill, Verb, Victims, WalkStep};
 
 use super::super::context::{Context, Sides};
 use super::aim::{Aim, Occasion, Severity};
-use super::walk_choice::Choice;
+use super::walker::Choice;
 
 const CUT: Verb = Verb::Leave(Absence::Cut);
 const WRITES: u32 = 12;
@@ -24,7 +25,9 @@ pub(super) fn interrupt_catch_up(cx: &mut Context<'_>) -> Opening {
     let mut opening = Opening::default();
     let absence = opening.add(&Verb::Leave(crash), &pivot);
     absence.step.writes = WRITES;
-    absence.step.fills_log = cx.can_outrun_log();
+    if cx.can_outrun_log() {
+        absence.step.fill = Some(Fill::Declared);
+    }
     let occasion = if cx.capabilities.snapshot_lag > 0 { Occasion::Snapshot } else { Occasion::CatchUp };
     // A replay draws the same numbers for everything else.
     let aim = Aim::draw(cx, occasion, Severity::Any, &mut cx.rng.clone());

@@ -13,8 +13,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::super::context::{Context, HOP};
 use super::aim::awaits_bulk;
-use super::walk_choice::Choice;
-use super::walker::Walker;
+use super::walker::{Choice, Walker};
 
 /// The delay is between a quarter of a [`HOP`] and two.
 const DOUBLINGS: Range<f64> = -2.0..1.0;

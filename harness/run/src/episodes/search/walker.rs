@@ -8,15 +8,17 @@ use std::time::{Duration, Instant};
 
 use ordeal_base::threads::Lock;
 use ordeal_client::wire::NodeId;
-use ordeal_plan::{Absence, Fault, FaultKind, LoadLevel, Verb, Victims, WalkStep};
+use ordeal_lab::disk::DiskFault;
+use ordeal_plan::{Absence, Fault, FaultKind, Fill, LoadLevel, Strike, Verb, Victims, WalkStep};
+use ordeal_search::{FEW_WRITES, NOTICED_PERCENT};
 use rand::RngExt;
+use rand_pcg::Pcg64Mcg;
 
 use super::super::context::{Context, FaultId, HOP, Halt, Step};
 use super::super::scripts::admin;
 use super::aim::{Aim, awaits_bulk};
 use super::strikes::{Filter, FiredTrap, Strikes};
 use super::walk_absences::{Absences, unless_missed};
-use super::walk_choice::{Choice, wait_after_strike};
 use super::walk_load::WalkLoad;
 use super::walk_slowing::is_slowing;
 
@@ -38,6 +40,15 @@ const TRANSFER_TIME: Duration = Duration::from_secs(2);
 const QUIET_STEPS: u32 = 3;
 /// The steps that a node gets to recover after its return.
 const FAILED_CHECKS_MAX: u32 = 2;
+/// The probability that a node which has crashed at a turn or an unsynced call returns at once. If it fell behind again,
+/// a snapshot could repair it.
+const RETURNS_AT_ONCE: f64 = 0.75;
+
+pub(super) struct Choice {
+    pub(super) step: WalkStep,
+    /// The events at which to strike the node during the step.
+    pub(super) aim: Option<Aim>,
+}
 
 #[derive(Default)]
 pub(super) struct Walker {
@@ -51,8 +62,12 @@ pub(super) struct Walker {
     pub(super) replaced: Option<NodeId>,
     /// The nodes that have returned and have not been checked since.
     unchecked: BTreeMap<NodeId, Unchecked>,
+    /// The leader at the last check.
+    checked_leader: Option<NodeId>,
     /// The writes that each node has missed, until it has had a step in which to catch up.
     missed: BTreeMap<NodeId, u64>,
+    /// Those of the nodes that were away while the log was filled.
+    far_behind: BTreeSet<NodeId>,
     /// Those of the nodes that left as the leader.
     deposed: BTreeSet<NodeId>,
     /// The walk's own load while that is suspended, and the steps until it resumes.
@@ -60,6 +75,19 @@ pub(super) struct Walker {
     /// The steps in a row in which a majority took no write.
     pub(super) stalled_steps: u32,
     pub(super) has_injected: bool,
+    pub(super) last: LastStep,
+}
+
+/// The result of the last step.
+#[derive(Default, Clone, Copy)]
+pub(super) struct LastStep {
+    pub(super) has_effect: bool,
+    /// The node that its strike has hit.
+    pub(super) struck: Option<NodeId>,
+    /// Whether it has waited for writes, and got some.
+    pub(super) has_written: bool,
+    /// Whether it has then filled the log.
+    pub(super) has_filled: bool,
 }
 
 /// The work that a node must do to catch up, from the most ordinary to the rarest.
@@ -79,6 +107,14 @@ struct Unchecked {
     acknowledged: u64,
     /// The steps after which it had still not recovered.
     failed_checks: u32,
+    /// Whether only a write shows that it works. A process that has outlived its fault may have given up on those.
+    must_write: bool,
+}
+
+impl Choice {
+    pub(super) fn unarmed(step: WalkStep) -> Choice {
+        Choice { step, aim: None }
+    }
 }
 
 impl Walker {
@@ -89,7 +125,7 @@ impl Walker {
         if cx.rng.random_bool(SLOW_LINKS) && cx.nodes.len() > 1 && !cx.failover.needs_measurement() {
             cx.delay_links(HOP / 4.0)?;
         }
-        Ok(Walker::default())
+        Ok(Walker { checked_leader: Some(cx.leader), ..Walker::default() })
     }
 
     /// Returns an allowed absence, if possible one that closes no connections and so shows the true failover time.
@@ -101,11 +137,16 @@ impl Walker {
     pub(super) fn lag(&self, cx: &Context<'_>, node: NodeId) -> Lag {
         let snapshot_lag = cx.capabilities.snapshot_lag;
         match self.missed.get(&node) {
+            _ if self.far_behind.contains(&node) => Lag::Snapshot,
             None | Some(0) => Lag::None,
             Some(&missed) if snapshot_lag > 0 && missed >= snapshot_lag => Lag::Snapshot,
             Some(_) if self.deposed.contains(&node) => Lag::Conflict,
             Some(_) => Lag::Entries,
         }
+    }
+
+    pub(super) fn degraded(&self) -> Option<NodeId> {
+        self.degraded.map(|(node, _)| node)
     }
 
     fn count_missed(&mut self, writes: u64) {
@@ -133,6 +174,7 @@ impl Walker {
     pub(super) fn perform(&mut self, cx: &mut Context<'_>, Choice { step, aim }: &Choice) -> Step {
         cx.wait(0.0)?;
         cx.done.walk.push(step.clone());
+        self.last = LastStep::default();
         if !is_slowing(step) {
             self.replaced = None;
             self.count_quiet_step(cx);
@@ -149,10 +191,14 @@ impl Walker {
             _ => [self.absences.present(cx), self.absences.outsiders(cx, &step.verb)].concat(),
         };
         if candidates.contains(&step.node) {
+            self.last.has_effect = true;
             unless_missed(self.change_and_strike(cx, step, *aim))?;
             if !self.shows_effect(step) {
+                self.last.has_effect = false;
                 note_left_out(cx, step, "it had no effect");
             }
+        } else if restores {
+            self.last.has_effect = true;
         } else if step.is_fault() {
             let state = if step.verb == Verb::Return { "could not return" } else { "was away" };
             note_left_out(cx, step, &format!("{} {state}", step.node));
@@ -160,18 +206,19 @@ impl Walker {
         // A strike may have changed the wait.
         let step = &cx.done.walk.last().unwrap_or(step).clone();
         let writes = cx.clients.writes();
-        let has_written = self.wait(cx, step)?;
+        self.last.has_written = self.wait(cx, step)?;
         self.count_missed(cx.clients.writes() - writes);
         if step.verb == Verb::Degrade && cx.is_up(step.node) {
             return Ok(());
         }
         self.end_degradation(cx)?;
-        if has_written {
+        if self.last.has_written {
             self.check_returned(cx)?;
         }
         self.end_slowing(cx)?;
         let away = self.absences.away();
         self.missed.retain(|node, _| away.contains(node));
+        self.far_behind.retain(|node| away.contains(node));
         self.deposed.retain(|node| away.contains(node));
         Ok(())
     }
@@ -202,6 +249,7 @@ impl Walker {
                 self.absences.adopt(node, crash?);
                 self.has_injected = true;
             }
+            Verb::Serve => self.demand_write(cx, node),
             Verb::Lead if !self.prepare_lead(cx, node, has_trap)? => return Ok(()),
             _ => {}
         }
@@ -226,10 +274,12 @@ impl Walker {
                         // The faults may make it fail.
                         let request = scope.spawn(move || system.action(name, node));
                         cx.note(format!("{name} on {node}"));
-                        return cx.wait_at_most(cx.timeout_failovers(), || request.is_finished());
+                        cx.wait_at_most(cx.timeout_failovers(), || request.is_finished())?;
+                        self.last.has_effect = !request.is_finished() || matches!(request.join(), Ok(Ok(_)));
+                        return Ok(());
                     }
                     Verb::Degrade => self.degrade(cx, step)?,
-                    Verb::Watch => {}
+                    Verb::Serve | Verb::Watch => {}
                 }
                 if has_trap { self.await_event(cx, step, is_quiet) } else { Ok(()) }
             };
@@ -297,6 +347,7 @@ impl Walker {
         }
         let (id, fault) = struck?;
         self.has_injected |= cx.is_active(id);
+        self.last.struck = Some(step.node);
         // Without a probe, only writes show what the cluster does.
         if (hit.pattern.kind.is_turn() || hit.pattern.kind.is_unsynced()) && cx.leaders.has_probe {
             self.suspend_load(cx);
@@ -349,6 +400,9 @@ impl Walker {
         }
         // A leader then has writes that it cannot replicate.
         cx.clients.burst(node);
+        if node == cx.leader && absence == Absence::Cut && !is_measurement {
+            cx.lengthen_tail(node);
+        }
         if is_measurement && absence == Walker::silent_absence(cx) {
             // Without writes, some systems never notice that the leader is gone.
             cx.resume_load();
@@ -369,7 +423,13 @@ impl Walker {
 
     fn note_return(&mut self, cx: &Context<'_>, node: NodeId) {
         let acknowledged = cx.clients.writes_acknowledged(node);
-        self.unchecked.insert(node, Unchecked { acknowledged, failed_checks: 0 });
+        self.unchecked.insert(node, Unchecked { acknowledged, failed_checks: 0, must_write: false });
+    }
+
+    fn demand_write(&mut self, cx: &Context<'_>, node: NodeId) {
+        let acknowledged = cx.clients.writes_acknowledged(node);
+        self.unchecked
+            .insert(node, Unchecked { acknowledged, failed_checks: 0, must_write: cx.owes_writes(node) });
     }
 
     fn degrade(&mut self, cx: &mut Context<'_>, step: &WalkStep) -> Step {
@@ -389,6 +449,11 @@ impl Walker {
                 self.degraded = Some((step.node, id));
             }
             self.has_injected = true;
+            // Files take small writes until they need another block. Without a wait, the disk is full for the next step.
+            if fault.parameters() == Some(&DiskFault::Full) && step.writes > 0 {
+                self.last.has_effect =
+                    WalkLoad::new(cx, self.absences.present(cx)).await_refusal(step.node)?;
+            }
         }
         Ok(())
     }
@@ -396,8 +461,9 @@ impl Walker {
     /// Undoes the degradation, if there is one. That restarts a node which has exited because of it.
     fn end_degradation(&mut self, cx: &mut Context<'_>) -> Step {
         let Some((node, fault)) = self.degraded.take() else { return Ok(()) };
-        self.note_return(cx, node);
-        cx.undo(fault)
+        cx.undo(fault)?;
+        self.demand_write(cx, node);
+        Ok(())
     }
 
     fn end_slowing(&mut self, cx: &mut Context<'_>) -> Step {
@@ -483,28 +549,50 @@ impl Walker {
             return Ok(false);
         }
         self.stalled_steps = 0;
-        if step.fills_log {
+        if let Some(fill) = step.fill {
             let missed = cx.clients.writes() - writes_before;
-            unless_missed(self.fill_log(cx, missed))?;
+            unless_missed(self.fill_log(cx, fill, missed))?;
         }
         Ok(true)
     }
 
     /// Writes until the nodes that are away need a snapshot. They have already `missed` some writes.
-    fn fill_log(&mut self, cx: &mut Context<'_>, missed: u64) -> Step {
+    fn fill_log(&mut self, cx: &mut Context<'_>, fill: Fill, missed: u64) -> Step {
         self.find_leader(cx);
-        self.count_missed(cx.capabilities.snapshot_lag);
-        if cx.capabilities.snapshot_lag > 0 && cx.capabilities.takes_probe_writes {
-            return cx.outrun_log(cx.leader, missed).map(drop);
+        let lag = match fill {
+            Fill::Declared => cx.capabilities.snapshot_lag,
+            Fill::Writes(writes) => writes.into(),
+        };
+        if lag > 0 {
+            self.far_behind.extend(self.absences.away());
+        }
+        if lag > 0 && cx.capabilities.takes_probe_writes {
+            self.last.has_filled = cx.outrun_log(cx.leader, lag, missed)?;
+            return Ok(());
         }
         cx.compact_log(cx.leader)
     }
 
-    /// Checks the nodes that have returned, before another fault or a snapshot repairs them.
+    /// Checks the nodes that have returned and a new leader, before another fault or a snapshot repairs them.
     fn check_returned(&mut self, cx: &mut Context<'_>) -> Step {
+        let present = self.absences.present(cx);
         let mut returned = Vec::new();
-        for node in self.absences.present(cx) {
+        self.find_leader(cx);
+        if present.contains(&cx.leader) && self.checked_leader.replace(cx.leader) != Some(cx.leader) {
+            cx.clients.markers.locked().note_election(cx.leader);
+            returned.push(cx.leader);
+        }
+        for &node in &present {
             let Some(mut unchecked) = self.unchecked.remove(&node) else { continue };
+            if unchecked.must_write {
+                let load = WalkLoad::new(cx, present.clone());
+                // The next crash would cure it, so the recovery check takes over at once.
+                if !load.await_write_at(node, unchecked.acknowledged, cx.timeout_failovers())?
+                    && cx.given.walk.is_empty()
+                {
+                    return Err(Halt::NotReached);
+                }
+            }
             if cx.clients.writes_acknowledged(node) > unchecked.acknowledged || has_caught_up(cx, node) {
                 returned.push(node);
                 continue;
@@ -516,10 +604,29 @@ impl Walker {
             }
             self.unchecked.insert(node, unchecked);
         }
+        returned.sort_unstable();
+        returned.dedup();
         if cx.has_wrong_markers(&returned) || !cx.run.monitor.violations().is_empty() {
             return Err(Halt::NotReached);
         }
         Ok(())
+    }
+}
+
+/// Changes the wait of a drawn step to suit the strike that it has had.
+fn wait_after_strike(step: &mut WalkStep, rng: &mut Pcg64Mcg) {
+    let Some(Strike { trigger, fault }) = &step.strike else { return };
+    let kind = trigger.pattern.kind;
+    if !kind.is_turn() && !kind.is_unsynced() {
+        return;
+    }
+    // Many writes would bring a snapshot, which repairs whatever the strike has left.
+    step.writes = FEW_WRITES;
+    if fault.kind == FaultKind::Partition {
+        // Unless one end gives up on the connection, TCP delivers the rest in the end.
+        step.wait_percent = rng.random_range(NOTICED_PERCENT);
+    } else if !fault.is_reset() && rng.random_bool(RETURNS_AT_ONCE) {
+        step.writes = 0;
     }
 }
 
