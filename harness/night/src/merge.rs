@@ -10,6 +10,7 @@ use std::path::Path;
 use anyhow::ensure;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::say;
+use ordeal_search::Progress;
 
 use super::nights;
 use super::record::Record;
@@ -61,6 +62,15 @@ pub fn merge(
     }
     for source in &others {
         store.copy_files(source.dir, &records, max_bytes)?;
+    }
+    // Each shard knows only its own part of the night's steps.
+    let search = Progress::of(&store.ledger().read()?);
+    let first_shard = records.len() - nights::newest(&records).len();
+    for record in &mut records[first_shard..] {
+        if record.search.is_some() && record.search != search {
+            record.search.clone_from(&search);
+            store.save(record)?;
+        }
     }
     store.prune(&records, max_bytes);
     super::contrast::revise_kept_runs(store, &records);

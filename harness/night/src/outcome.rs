@@ -69,6 +69,8 @@ pub(super) struct RunDetails {
     pub(super) faults_ms: Vec<Range<u64>>,
     /// The length of each episode.
     pub(super) episodes_ms: Vec<u64>,
+    /// The time of its walks.
+    pub(super) walk_ms: u64,
     /// The time in which episodes went on after a fault.
     pub(super) recovery_ms: u64,
     /// The time in which it restarted copies of its disks.

@@ -8,6 +8,7 @@ use ordeal_output::exit::Cause;
 use ordeal_output::problem::Problem;
 use ordeal_output::problem::signature::normalize;
 use ordeal_results::artifacts::{FaultTable, RealTimeReplay};
+use ordeal_search::Progress;
 use serde::{Deserialize, Serialize};
 
 use super::build::Build;
@@ -54,6 +55,9 @@ pub struct Record {
     pub(super) triage_ms: u64,
     #[serde(default)]
     pub(super) usage: Usage,
+    /// The coverage of the ledger at its end, including the work of earlier nights and, after a merge, of other shards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) search: Option<Progress>,
     /// The highest speed that the night chose for a run that it counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) chosen_speed: Option<u32>,

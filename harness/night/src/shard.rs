@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use ordeal_search::Portion;
 use serde::{Deserialize, Serialize};
 
 const SHARDS_MAX: u64 = 1_000;
@@ -36,6 +37,11 @@ impl Shard {
     /// Returns this shard's `n`th seed. Shards use different residues, so they never share a seed.
     pub(super) fn seed(self, n: u64) -> u64 {
         n * self.count + self.index - 1
+    }
+
+    /// Returns this shard's part of the sequences of steps.
+    pub(super) fn portion(self) -> Portion {
+        Portion { index: self.index - 1, count: self.count }
     }
 
     /// Whether the `n`th item of a list, counted from 0, belongs to this shard.

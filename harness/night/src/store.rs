@@ -7,6 +7,7 @@
 //!   pages/ID.html       the report of each night
 //!   schedules/GROUP     the schedule that reproduces a group
 //!   memory.json         the crash points and events that runs have seen and struck
+//!   ledger.json         the sequences of steps that walks have covered
 //!   failed-start.txt    why the last shard that was to use the store could not start
 //!   work/ID-N/          runs in progress
 //!   index.html, report.json, summary.md
@@ -25,6 +26,7 @@ use ordeal_cluster::observe::memory::Memories;
 use ordeal_cluster::until;
 use ordeal_results::artifacts;
 use ordeal_results::artifacts::{StoreError, withheld};
+use ordeal_search::LedgerFile;
 use serde::Deserialize;
 
 use super::config::is_plain_name;
@@ -45,6 +47,7 @@ pub const PAGES: &str = "pages";
 pub(super) const SCHEDULES: &str = "schedules";
 pub const WORK: &str = "work";
 pub(super) const MEMORY: &str = "memory.json";
+pub(super) const LEDGER: &str = "ledger.json";
 pub const PAGE: &str = "index.html";
 pub(super) const JSON: &str = artifacts::NIGHT_REPORT;
 pub(super) const MARKDOWN: &str = "summary.md";
@@ -60,7 +63,7 @@ impl NightsDir {
     pub fn open(dir: &Path) -> anyhow::Result<NightsDir> {
         artifacts::RunsDir::prepare(dir)?;
         let path = dir.join(LOCK);
-        let mut names = DIRECTORIES.iter().chain(&[MEMORY, PAGE, JSON, MARKDOWN]);
+        let mut names = DIRECTORIES.iter().chain(&[MEMORY, LEDGER, PAGE, JSON, MARKDOWN]);
         if let Some(name) = names.find(|name| dir.join(name).symlink_metadata().is_ok())
             && !path.exists()
         {
@@ -81,9 +84,15 @@ impl NightsDir {
         for path in DIRECTORIES.map(|name| dir.join(name)) {
             fs::create_dir_all(&path).map_err(at(&path))?;
         }
-        // Otherwise every run of the night would fail over it.
+        // Otherwise every run of the night would fail over them.
         Memories::read(&dir.join(MEMORY))?;
-        Ok(NightsDir { dir: dir.to_owned(), _lock: lock })
+        let store = NightsDir { dir: dir.to_owned(), _lock: lock };
+        store.ledger().read()?;
+        Ok(store)
+    }
+
+    pub(super) fn ledger(&self) -> LedgerFile {
+        LedgerFile::new(self.dir.join(LEDGER))
     }
 
     /// Fails if the file system has no space for another run.
@@ -102,7 +111,7 @@ impl NightsDir {
     /// Deletes failures until the store fits. Returns the remaining size, without runs in progress. It exceeds
     /// `max_bytes` if only reports and schedules are left.
     pub(super) fn prune(&self, records: &[Record], max_bytes: u64) -> u64 {
-        let records_and_reports = [NIGHTS, PAGES, SCHEDULES, MEMORY, PAGE, JSON, MARKDOWN];
+        let records_and_reports = [NIGHTS, PAGES, SCHEDULES, MEMORY, LEDGER, PAGE, JSON, MARKDOWN];
         let report_bytes = records_and_reports.iter().map(|name| retention::size(&self.dir.join(name))).sum();
         retention::prune(&self.dir.join(FAILURES), report_bytes, records, max_bytes)
     }
@@ -121,10 +130,12 @@ impl NightsDir {
         }
     }
 
-    /// Copies the memory of another store, and those of its runs that `records` keep.
+    /// Copies the memory and the ledger of another store, and those of its runs that `records` keep.
     pub(super) fn copy_files(&self, from: &Path, records: &[Record], max_bytes: u64) -> anyhow::Result<()> {
         let memories = Memories::read(&from.join(MEMORY))?;
         Memories::update(&self.dir.join(MEMORY), |own| own.merge(&memories))?;
+        let ledger = LedgerFile::new(from.join(LEDGER)).read()?;
+        self.ledger().update(|own| own.merge(&ledger))?;
         for id in retention::ranks(records).into_keys().filter(|id| !self.failure(id).exists()) {
             let (staged, kept) = (self.dir.join(WORK).join(id), self.failure(id));
             retention::copy(&from.join(FAILURES).join(id), &staged, |_| true).map_err(at(&staged))?;

@@ -26,6 +26,8 @@ pub(super) struct Usage {
     pub(super) job_fault_ms: u64,
     /// The time in which episodes went on without one, summed over the runs. See [`recovery_ms`].
     pub(super) recovery_ms: u64,
+    /// The time of the walks that the runs chose themselves.
+    pub(super) walk_ms: u64,
     /// The time in which runs restarted copies of their disks.
     pub(super) audit_ms: u64,
     /// The time of all runs, and the part of it in which their clients were running.

@@ -34,6 +34,7 @@ use ordeal_reproduce::crash_request::CrashRequest;
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
 const MAX_DISK_BYTES: u64 = 5 << 30;
+const JOBS_PER_CORE_MAX: u64 = 8;
 const LABEL_CHARS_MAX: usize = 200;
 /// The system of a night whose profiles all crash commands.
 const COMMANDS: &str = "commands";
@@ -59,7 +60,7 @@ pub struct NightlyArgs {
     /// Total time, including shrinking and replays [default: 8h]
     #[arg(long, value_name = "TIME")]
     budget: Option<Time>,
-    /// Runs at the same time [default: as many as the machine has room for, up to two per core]
+    /// Runs at the same time [default: as many as the machine has room for, up to eight per core]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=256))]
     jobs: Option<u64>,
     /// Length of one run [default: the system file's `time`, or else 30s, adapted to the budget and the episodes]
@@ -75,7 +76,7 @@ pub struct NightlyArgs {
     /// Run only these profiles, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     profile: Vec<String>,
-    /// Run share I of N; shards use different seeds and scenarios. `auto` takes both numbers from a Slurm job
+    /// Run share I of N; shards use different seeds, scenarios and sequences of steps. `auto` takes both numbers from a Slurm job
     /// array, or from the parallel jobs of GitLab or Buildkite
     #[arg(long, value_name = "I/N|auto", value_parser = Shard::parse_flag)]
     shard: Option<Shard>,
@@ -225,8 +226,8 @@ impl NightlyArgs {
         let budget_ms = self.budget.map_or(BUDGET_MS, |time| time.0);
         let max_disk_bytes = self.output.max_disk.unwrap_or(MAX_DISK_BYTES);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-        let [first, most] =
-            [cores / 2, 2 * cores].map(|jobs| jobs.min(max_disk_bytes / (4 * JOB_BYTES)).max(1));
+        let [first, most] = [cores / 2, JOBS_PER_CORE_MAX * cores]
+            .map(|jobs| jobs.min(max_disk_bytes / (4 * JOB_BYTES)).max(1));
         let (run_ms, run_ms_max) =
             self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| (time.0, 0));
         let target = self.target.options()?;

@@ -4,6 +4,7 @@
 
 mod changes;
 mod findings;
+mod ledger;
 mod masking;
 mod recipes;
 mod speed;

@@ -9,7 +9,7 @@ use ordeal_plan::Options;
 use crate::policy::Work;
 use crate::recipe::Request;
 use crate::retention;
-use crate::store::{MEMORY, NightsDir, at};
+use crate::store::{LEDGER, MEMORY, NightsDir, at};
 use ordeal_reproduce::child::{self, CPU_FILE, Process};
 use ordeal_reproduce::shrink::ShrinkRequest;
 
@@ -29,6 +29,9 @@ pub(super) fn start(work: Work, dir: &Path, store: &NightsDir, target: &Options)
         }
         Work::Test { mut recipe, mut guidance, uses_memory } => {
             guidance.cpu_time_file = Some(dir.join(CPU_FILE));
+            if uses_memory {
+                guidance.ledger = Some(std::path::absolute(store.dir.join(LEDGER))?);
+            }
             match &mut recipe.request {
                 Request::CrashTest(request) => request.guidance = Some(guidance),
                 Request::Run(request) => {

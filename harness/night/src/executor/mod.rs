@@ -26,6 +26,8 @@ use ordeal_lab::procfs::Ticks;
 use ordeal_output::exit::Cause;
 use ordeal_output::progress::{Screen, explain};
 use ordeal_plan::Options;
+use ordeal_run::memory::free_bytes;
+use ordeal_search::Progress;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use self::reader::Reader;
@@ -109,6 +111,9 @@ impl Executor<'_> {
         self.store.clear_work(self.night.records());
         self.prune(0);
         Report::write_earlier_pages(self.store, self.night.records(), None)?;
+        // The lag for a snapshot may differ in tonight's build.
+        self.store.ledger().update(|ledger| ledger.lags.clear())?;
+        self.report_memory()?;
         let mut ticks = Ticks::read();
         let mut sample_due_ms = self.now_ms() + SAMPLE_MS;
         let mut disk_due_ms = 0;
@@ -125,6 +130,7 @@ impl Executor<'_> {
                 sample_due_ms = self.now_ms() + SAMPLE_MS;
                 let before = std::mem::replace(&mut ticks, Ticks::read());
                 let idle = before.zip(ticks).and_then(|(before, after)| after.idle_cores_since(before));
+                self.report_memory()?;
                 self.step(Event::IdleCores(idle.unwrap_or(this_machine().cores)))?;
             }
             if self.now_ms() >= disk_due_ms {
@@ -203,7 +209,14 @@ impl Executor<'_> {
             // Nodes that crash because our disk is full are not a finding.
             self.store.check_space()?;
         }
+        if let Some(progress) = Progress::of(&self.store.ledger().read()?) {
+            self.step(Event::Covered(progress))?;
+        }
         self.step(Event::Ended { job: job.to_owned(), result: result.into(), cpu_time })
+    }
+
+    fn report_memory(&mut self) -> anyhow::Result<()> {
+        free_bytes().map_or(Ok(()), |bytes| self.step(Event::FreeBytes(bytes)))
     }
 
     /// Returns the processor time of the job that has just been reaped.

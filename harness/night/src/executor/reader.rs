@@ -325,6 +325,7 @@ fn details(result: &RunResult, coverage: &Coverage, events: &[Event]) -> RunDeta
         recovery_ms: recovery_ms(coverage, events, &faults_ms, unevaluated_checks.contains(&Check::Recovery)),
         faults_ms,
         episodes_ms: episodes_ms(coverage),
+        walk_ms: walk_ms(coverage),
         audit_ms: audit_ns / NS_PER_MS,
         length_ms: checking_ns.unwrap_or(0) / NS_PER_MS,
         failover_ms: coverage.failover_ms,
@@ -359,6 +360,11 @@ fn recovery_ms(coverage: &Coverage, events: &[Event], faults_ms: &[Range<u64>], 
     }
     let episodes_ms = episodes.iter().map(|span| span.from_ns / NS_PER_MS..span.until_ns / NS_PER_MS);
     usage::recovery_ms(faults_ms, &Vec::from_iter(episodes_ms))
+}
+
+fn walk_ms(coverage: &Coverage) -> u64 {
+    let walks = coverage.episodes.iter().filter(|span| span.walk_length.is_some());
+    walks.map(|span| span.until_ns.saturating_sub(span.from_ns) / NS_PER_MS).sum()
 }
 
 fn episodes_ms(coverage: &Coverage) -> Vec<u64> {

@@ -98,6 +98,7 @@ impl Agenda {
         let mut guidance = Guidance {
             after_failure: AfterFailure::Finish,
             skipped_replays: SkippedReplays::All,
+            portion: tonight.settings.shard.portion(),
             jobs: usize::try_from(tonight.settings.jobs).ok(),
             ..Guidance::default()
         };

@@ -1,10 +1,9 @@
 //! Chooses the number of jobs. A run often waits, for a start, a timeout or a stop, and another can use that time.
 //!
-//! A job is added while much of the machine is idle, and removed when little is. That covers other programs too, such
-//! as another night. What a job will need is not predicted, because runs that share the cores use less of them: a node
-//! spins less, and handles its requests in larger batches. Under a container's quota, idle processors say nothing, so
-//! the jobs' own processor time decides. The number changes by one at a time, because each change affects the next
-//! measurement.
+//! Jobs are added while much of the machine is idle, and removed when little is. That covers other programs too, such
+//! as another night. Their number grows to what the use of those that run suggests, so small servers fill the machine within
+//! a minute. It at most doubles, since a server may be idle only while it starts, and half of the memory stays free. Under a
+//! container's quota, idle processors say nothing, so the jobs' own processor time decides.
 
 use std::time::Duration;
 
@@ -39,7 +38,15 @@ pub(super) struct Load {
     job_time: Duration,
     /// The idle cores in the last sample, and on average.
     idle: Option<Idle>,
+    memory: Option<Memory>,
     hold_until_ms: u64,
+}
+
+/// The free memory before the first job, and in the last sample.
+#[derive(Clone, Copy)]
+struct Memory {
+    first_bytes: u64,
+    last_bytes: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -57,6 +64,7 @@ impl Load {
             job_cpu_time: Duration::ZERO,
             job_time: Duration::ZERO,
             idle: None,
+            memory: None,
             hold_until_ms: 0,
         }
     }
@@ -65,6 +73,11 @@ impl Load {
     pub(super) fn note_job(&mut self, cpu_time: Duration, took: Duration) {
         self.job_cpu_time = self.job_cpu_time / 2 + cpu_time;
         self.job_time = self.job_time / 2 + took;
+    }
+
+    pub(super) fn note_free_bytes(&mut self, last_bytes: u64) {
+        let first_bytes = self.memory.map_or(last_bytes, |memory| memory.first_bytes);
+        self.memory = Some(Memory { first_bytes, last_bytes });
     }
 
     /// Takes in a sample, and returns the new number of jobs. After a reduction, more are still `running`.
@@ -104,11 +117,25 @@ impl Load {
             self.hold_until_ms = self.hold_until_ms.max(now_ms + COOL_DOWN_MS);
             return jobs.saturating_sub(1);
         }
-        if unused.min(idle.last).min(idle.average) < SPARE * self.cores || now_ms < self.hold_until_ms {
+        let idle_cores = unused.min(idle.last).min(idle.average);
+        if idle_cores < SPARE * self.cores || now_ms < self.hold_until_ms {
             return jobs;
         }
         self.hold_until_ms = now_ms + SETTLE_MS;
-        jobs + 1
+        let fits = |count: &u64| {
+            let busy_cores = (self.cores - idle_cores) * *count as f64 / jobs as f64;
+            // Runs that share the cores use less of them, so one more is always worth a try.
+            (*count == jobs + 1 || busy_cores <= (1.0 - SPARE) * self.cores)
+                && self.has_memory_for(*count, jobs)
+        };
+        (jobs + 1..=2 * jobs).rfind(fits).unwrap_or(jobs)
+    }
+
+    /// Returns whether so many jobs leave half of the memory free, if each needs as much as those that are `running`.
+    fn has_memory_for(&self, count: u64, running: u64) -> bool {
+        self.memory.is_none_or(|Memory { first_bytes, last_bytes }| {
+            first_bytes.saturating_sub(last_bytes) / running * count <= first_bytes / 2
+        })
     }
 
     /// Returns the cores that so many jobs leave, once one has ended.
@@ -169,8 +196,22 @@ mod tests {
         let mut load = two_cores(&[1.9]);
         assert_eq!(load.next_jobs(0, 1, 1), 2);
         assert_eq!(load.next_jobs(SAMPLE_MS, 2, 2), 2);
-        assert_eq!(load.next_jobs(SETTLE_MS, 2, 2), 3);
+        assert_eq!(load.next_jobs(SETTLE_MS, 2, 2), 4);
         assert_eq!(two_cores(&[0.0]).next_jobs(0, 3, 4), 3);
+    }
+
+    #[test]
+    fn small_jobs_fill_the_processors_or_half_of_the_memory_within_a_minute() {
+        for (gib_per_job, expected) in [(0, 10), (2, 4)] {
+            let mut load = two_cores(&[]);
+            load.note_free_bytes(16 << 30);
+            let mut jobs = 1;
+            for sample in 1..=60_000 / SAMPLE_MS {
+                load.note_free_bytes((16 - jobs * gib_per_job) << 30);
+                jobs = load.adapt(sample * SAMPLE_MS, 2.0 - 0.15 * jobs as f64, jobs, jobs);
+            }
+            assert_eq!(jobs, expected, "with {gib_per_job} GiB each");
+        }
     }
 
     #[test]

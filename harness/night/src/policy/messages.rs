@@ -6,6 +6,7 @@ use std::time::Duration;
 use ordeal_lab::NetChoice;
 use ordeal_plan::Schedule;
 use ordeal_run::request::Guidance;
+use ordeal_search::Progress;
 
 use crate::outcome::{Failure, Outcome};
 use crate::recipe::{Recipe, Request};
@@ -29,8 +30,11 @@ pub(crate) enum Event {
         job: String,
         is_waiting: bool,
     },
-    /// A sample of the machine's load.
+    /// A sample of the machine's load, and one of its free memory.
     IdleCores(f64),
+    FreeBytes(u64),
+    /// The current coverage of the ledger of the results directory.
+    Covered(Progress),
     /// The disk space of the largest job.
     JobBytes(u64),
     /// A job does not fit into the results directory.
@@ -95,7 +99,7 @@ pub(crate) enum Work {
     Test {
         recipe: Recipe<Request>,
         guidance: Guidance,
-        /// Whether it shares the night's memory of crash points and events.
+        /// Whether it shares the night's memory of crash points, and its ledger of steps.
         uses_memory: bool,
     },
     Shrink {

@@ -103,6 +103,8 @@ impl Night {
                 }
             }
             Event::IdleCores(cores) => self.jobs.adapt(&mut self.journal, cores),
+            Event::FreeBytes(bytes) => self.jobs.load.note_free_bytes(bytes),
+            Event::Covered(progress) => self.journal.tonight_mut().search = Some(progress),
             Event::JobBytes(bytes) => self.jobs.bytes_max = self.jobs.bytes_max.max(bytes),
             Event::Oversized { job } => {
                 if let Some(job) = self.jobs.find_mut(&job) {

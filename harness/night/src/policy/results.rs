@@ -476,6 +476,9 @@ impl<'a> JobEnd<'a> {
             self.tally.fault_times.add(faults_ms.collect(), settled_ms, usage);
             usage.recovery_ms += run.recovery_ms;
             usage.audit_ms += run.audit_ms;
+            if job.task.recipe.schedule.is_none() {
+                usage.walk_ms += run.walk_ms;
+            }
         }
     }
 

@@ -4,8 +4,10 @@ use maud::{Html, html};
 use ordeal_base::text::head;
 use ordeal_report::markup::{self, Text};
 use ordeal_results::artifacts::FaultTable;
+use ordeal_system::Assertion;
 
 use super::changes::Change;
+use super::search::Search;
 use super::{FINDINGS, Fact, Finding, Link, Night, Report, Status, duration, plural};
 use crate::build::Build;
 use crate::policy::scenario_situation;
@@ -75,6 +77,7 @@ impl Report {
             (facts(&self.time_facts()))
             (facts(&self.system_facts()))
             h2 { "Coverage" }
+            @if let Some(search) = &night.search { (search_html(search)) }
             (self.roles_html())
             (self.situations_html())
             (self.profiles_html())
@@ -163,15 +166,22 @@ impl Report {
         }
     }
 
-    /// Lists the goals and the scenarios, the rarest first.
+    /// Lists the system's assertions and the scenarios, the rarest first.
     fn situations_html(&self) -> Html {
-        let prefix = scenario_situation("");
-        let mut all = Vec::from_iter(self.coverage.iter().map(|(name, &runs)| (name, runs)));
-        all.sort_by_key(|&(_, runs)| runs);
-        let (scenarios, goals): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|(name, _)| name.starts_with(&prefix));
+        let lists = [
+            ("assertions held", true, Assertion::SITUATION_PREFIX.to_owned()),
+            ("scenarios run", false, scenario_situation("")),
+        ];
+        let rows_with = |prefix: &str| {
+            let named =
+                self.coverage.iter().filter_map(|(name, &runs)| Some((name.strip_prefix(prefix)?, runs)));
+            let mut rows = Vec::from_iter(named);
+            rows.sort_by_key(|&(_, runs)| runs);
+            rows
+        };
         html! {
-            @for (title, is_open, rows) in [("goals reached", true, goals), ("scenarios run", false, scenarios)] {
+            @for (title, is_open, prefix) in lists {
+                @let rows = rows_with(&prefix);
                 @if !rows.is_empty() {
                     @let reached = rows.iter().filter(|&&(_, runs)| runs > 0).count();
                     details open[is_open] {
@@ -179,7 +189,7 @@ impl Report {
                         ul.situations {
                             @for (name, runs) in rows {
                                 li {
-                                    (Text(name.trim_start_matches(&prefix))) " "
+                                    (Text(name)) " "
                                     span { @if runs == 0 { b { "never" } } @else { (plural(runs, "run")) } }
                                 }
                             }
@@ -224,7 +234,7 @@ impl Report {
                     td { (bar(night, runs_max)) " " (night.counts.runs) }
                     td { (night.counts.failed) }
                     td { (night.counts.operations) }
-                    td { (night.situations_reached) " of " (night.situations) }
+                    td { @if let Some(search) = &night.search { (search.frontier()) } }
                     td { (self.finding_links(night)) }
                 }
             }
@@ -247,6 +257,27 @@ impl Report {
 fn facts(facts: &[Fact]) -> Html {
     html! {
         dl.facts { @for (name, value) in facts { dt { (name) } dd { (Text(value)) } } }
+    }
+}
+
+fn search_html(search: &Search) -> Html {
+    let rows = html! {
+        @for (name, sequences) in search.rows() {
+            tr {
+                td { (name) }
+                td { (sequences.covered) }
+                td { (sequences.possible) }
+                td { (sequences.percent()) }
+                td { @if let Some(time) = sequences.left() { (time) } }
+            }
+        }
+    };
+    html! {
+        (table("search", &["Sequences", "Covered", "Possible", "Share", "Least time for the rest"], &rows))
+        p.dim { "The walks of this night and of the earlier ones. The possible triples are an estimate." }
+        @if !search.missing_steps.is_empty() {
+            p { "Steps that have never taken effect: " (Text(search.missing_steps.join(", "))) "." }
+        }
     }
 }
 

@@ -7,6 +7,7 @@ mod finding;
 mod html;
 mod junit;
 mod pages;
+mod search;
 mod stored;
 mod text;
 mod warnings;
@@ -30,6 +31,7 @@ use self::changes::NightBuild;
 use self::coverage::NightCoverage;
 use self::finding::{Finding, Link, Status};
 pub use self::pages::page_of;
+use self::search::Search;
 use self::warnings::AmbiguousEntry;
 use self::weak::WeakProfile;
 use super::build::Build;
@@ -133,6 +135,8 @@ struct Night {
     /// The faults in a minute of real time.
     #[serde(skip_serializing_if = "Option::is_none")]
     faults_per_minute: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    search: Option<Search>,
     situations_reached: usize,
     situations: usize,
     /// Runs by group id.
@@ -364,9 +368,7 @@ impl Report {
     fn result_facts(&self) -> Vec<Fact> {
         let night = &self.night;
         let mut facts = vec![("runs", night.counts.to_string()), ("checked", night.counts.checked())];
-        if night.has_runs() {
-            facts.push(("coverage", format!("{} of {} goals", night.situations_reached, night.situations)));
-        }
+        facts.extend(night.search.iter().flat_map(Search::facts));
         let covered = NightCoverage::of(&ProfileStats::sum(self.profiles.values())).covered();
         if !covered.is_empty() {
             facts.push(("covered", covered));
@@ -492,13 +494,14 @@ impl Night {
             own_cpu_percent: percent(|record| record.usage.own_cpu_ms, cpu_ms),
             spent_ms,
             faults_per_minute: faults_in_ten_minutes.map(|faults| faults as f64 / 10.0),
+            search: Search::of_night(records),
             situations_reached: situations.values().filter(|runs| **runs > 0).count(),
             situations: situations.len(),
             failures,
         }
     }
 
-    /// Crash tests have neither goals nor times under faults.
+    /// Crash tests have no times under faults.
     fn has_runs(&self) -> bool {
         self.counts.operations > 0 || self.counts.crash_states == 0
     }
