@@ -33,9 +33,9 @@ pub(super) fn start(work: Work, dir: &Path, store: &NightsDir, target: &Options)
                 guidance.ledger = Some(std::path::absolute(store.dir.join(LEDGER))?);
             }
             match &mut recipe.request {
-                Request::CrashTest(request) => request.guidance = Some(guidance),
+                Request::CrashTest(request) => request.guidance = Some(*guidance),
                 Request::Run(request) => {
-                    request.guidance = Some(guidance);
+                    request.guidance = Some(*guidance);
                     if let Some(schedule) = &recipe.schedule {
                         let path = dir.join("schedule");
                         // Its placeholders may be those of another machine, whose values only tonight's settings have.

@@ -117,7 +117,7 @@ impl Agenda {
         let uses_memory = matches!(task.purpose, Purpose::Explore { .. })
             && task.recipe.schedule.is_none()
             && task.recipe.request.run().is_some_and(can_use_memory);
-        Work::Test { recipe: task.recipe_as_run(), guidance, uses_memory }
+        Work::Test { recipe: task.recipe_as_run(), guidance: Box::new(guidance), uses_memory }
     }
 
     /// The longest `--time` with which a run still ends within the budget.

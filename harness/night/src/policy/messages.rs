@@ -98,7 +98,7 @@ pub(crate) enum Command {
 pub(crate) enum Work {
     Test {
         recipe: Recipe<Request>,
-        guidance: Guidance,
+        guidance: Box<Guidance>,
         /// Whether it shares the night's memory of crash points, and its ledger of steps.
         uses_memory: bool,
     },
