@@ -1,4 +1,4 @@
-//! What the runs of a night pass on to each other: the failover time, the ledger of steps, and the lag for a snapshot.
+//! The state that the runs of a night share: the failover time, the ledger of steps, and the lag for a snapshot.
 
 use std::path::PathBuf;
 use std::time::Duration;
