@@ -34,6 +34,8 @@ pub struct Analysis {
     pub violations: Vec<Violation>,
     /// The anomalies that the promise allows, such as `stale read`, with their counts.
     pub permitted: BTreeMap<&'static str, usize>,
+    /// The culprit of each of those that has one.
+    pub permitted_culprits: BTreeMap<&'static str, Vec<u64>>,
     /// The statistics of an eventually consistent set.
     pub set: Option<SetStatistics>,
     /// The duration of the check.
@@ -57,6 +59,7 @@ impl Analysis {
             isolation: None,
             violations: Vec::new(),
             permitted: BTreeMap::new(),
+            permitted_culprits: BTreeMap::new(),
             set: None,
             elapsed_ms: 0,
         }

@@ -307,10 +307,13 @@ impl<'a> Objects<'a> {
         let read = op.cite(self.caveats.written_ns(op.invoked_ns.unwrap_or_default()));
         let sentence = printable(&format!("the read {read} returned {defect}"));
         let described = format!("{kind}: {sentence}");
-        let count = 1 + defects.filter(|(_, (other, _))| *other == kind).count();
+        let mut violation = Violation::new(kind, sentence, vec![op.id]);
+        for (later, _) in defects.filter(|(_, (other, _))| *other == kind) {
+            violation.repeat(Some(later.id));
+        }
         Some(Analysis {
             counterexample: vec![op.id],
-            violations: vec![Violation { kind, sentence, operations: vec![op.id], count }],
+            violations: vec![violation],
             explanation: vec![described.clone()],
             ..Analysis::new(Verdict::Invalid, &described)
         })

@@ -444,8 +444,11 @@ impl Pipeline {
             let whole = whole.as_ref().map_or(history, |(imported, _)| &imported.loaded.history);
             let initial = whole.operations.iter().filter(|operation| operation.client == ClientId::INITIAL);
             let initial: Vec<u64> = initial.map(|operation| operation.id.0).collect();
-            let cited = analysis.violations.iter_mut().map(|violation| &mut violation.operations);
-            for ids in cited.chain([&mut analysis.counterexample]) {
+            let violations = analysis.violations.iter_mut();
+            let cited = violations.flat_map(|violation| [&mut violation.operations, &mut violation.culprits]);
+            for ids in
+                cited.chain(analysis.permitted_culprits.values_mut()).chain([&mut analysis.counterexample])
+            {
                 *ids =
                     ids.iter().filter_map(|id| Some(id - initial.binary_search(id).err()? as u64)).collect();
             }

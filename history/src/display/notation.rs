@@ -119,7 +119,11 @@ impl Notation {
     /// Names a client in a column: `c4`, `alice`, `4` or `4 of a.csv`.
     #[must_use]
     pub fn client_label(&self, client: ClientId) -> String {
-        self.client_name(client).map_or_else(|| client.to_string(), ClientName::label)
+        match self.client_name(client) {
+            Some(name) => name.label(),
+            None if client == ClientId::INITIAL => "--initial".to_owned(),
+            None => client.to_string(),
+        }
     }
 
     /// Returns the name that the file has for a client.

@@ -47,6 +47,18 @@ impl Legend {
         legend
     }
 
+    /// Describes a log of events by its first entries. `step_ns` is the step of its clock.
+    pub(super) fn of_sample(style: TimeStyle, step_ns: u64, named_processes: &[Form]) -> Legend {
+        let mut legend = Legend::default();
+        legend.times.note(step_ns, Some(style));
+        for process in named_processes {
+            legend
+                .processes
+                .push(NamedProcess { process: process.clone(), client: Arc::new(name_of(process)) });
+        }
+        legend
+    }
+
     /// Describes a log of events, whose processes are its clients.
     pub(super) fn of_events(style: Option<TimeStyle>) -> Legend {
         let mut legend = Legend::default();

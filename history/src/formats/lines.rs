@@ -15,6 +15,7 @@ use super::order::survey::{Watched, survey};
 use super::table::{self, Audience, Reading, Schema, Table};
 use super::time::Unit;
 use super::{Format, Input, Order, Reader, Record, etcd, read_ahead};
+use crate::history::Instants;
 
 /// The lines of a history in one of Ordeal's formats, where only the times order the events of different clients.
 struct Exported(std::vec::IntoIter<Line>);
@@ -26,6 +27,38 @@ impl Lines for Exported {
 
     fn follow_times(&self) -> bool {
         true
+    }
+}
+
+/// The lines of a log of events, with the legend that its first entries suggest.
+struct Described {
+    lines: Box<dyn Lines>,
+    legend: Option<Legend>,
+}
+
+impl Lines for Described {
+    fn read(&mut self, line: &mut Line) -> Result<bool, ParseError> {
+        self.lines.read(line)
+    }
+
+    fn omitted(&self) -> Option<String> {
+        self.lines.omitted()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.lines.warnings()
+    }
+
+    fn take_legend(&mut self) -> Option<Legend> {
+        self.legend.take()
+    }
+
+    fn follow_times(&self) -> bool {
+        self.lines.follow_times()
+    }
+
+    fn instants(&self) -> Instants {
+        self.lines.instants()
     }
 }
 
@@ -53,7 +86,10 @@ impl Input {
                     std::iter::from_fn(|| reader.next_record().transpose()).collect::<Result<_, _>>()?,
                 )
             }
-            _ => self.events(detected),
+            _ => match detected.dialect.legend() {
+                None => self.events(detected),
+                legend => Ok(Box::new(Described { lines: self.events(detected)?, legend })),
+            },
         }
     }
 

@@ -113,8 +113,9 @@ impl Findings {
     fn add(&mut self, kind: Kind, cited: &[&Op], sentence: &str) {
         let mut ids = Vec::from_iter(cited.iter().map(|op| op.id));
         ids.dedup();
+        let culprit = ids.first().copied();
         let violation = Violation::new(kind.name(), printable(sentence), ids);
-        self.0.entry(kind).and_modify(|first| first.count += 1).or_insert(violation);
+        self.0.entry(kind).and_modify(|first| first.repeat(culprit)).or_insert(violation);
     }
 
     fn into_analysis(self) -> Option<Analysis> {

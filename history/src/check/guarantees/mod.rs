@@ -8,7 +8,7 @@
 
 mod write_order;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -17,7 +17,7 @@ use crate::check::guarantees::write_order::{Stale, WriteOrder, write_order_of};
 use crate::check::report::{AnomalyKind, Report, Verdict};
 use crate::display::Notation;
 use crate::history::History;
-use crate::operation::{Call, Operation};
+use crate::operation::{Call, OpId, Operation};
 
 /// A consistency guarantee weaker than linearizability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -87,6 +87,9 @@ pub struct Staleness {
     pub reads: usize,
     /// The number of reads that missed a write acknowledged before their invocation.
     pub stale: usize,
+    /// Those reads.
+    #[serde(skip)]
+    pub stale_reads: BTreeSet<OpId>,
     /// The longest time from such an acknowledgement to the read.
     pub worst_ns: u64,
     /// The most acknowledged writes that one read missed.
@@ -127,6 +130,8 @@ pub struct Tally {
     staleness: Staleness,
     /// The key of the stalest read.
     worst_key: Option<Arc<str>>,
+    /// The keys whose reads `staleness` lacks.
+    unordered_keys: BTreeSet<Arc<str>>,
 }
 
 impl Tally {
@@ -137,6 +142,19 @@ impl Tally {
         for (key, operations) in &history.by_key() {
             let is_linearizable = verdicts.get(&**key) == Some(&Verdict::Valid);
             self.add_key(key, operations, is_linearizable, &history.notation);
+        }
+        // The checker also proves reads stale on keys whose values do not identify their writes.
+        for anomaly in report.anomalies.iter().filter(|anomaly| anomaly.kind == AnomalyKind::StaleRead) {
+            if let Some(&read) = anomaly.operations.first()
+                && !self.staleness.stale_reads.contains(&read)
+            {
+                self.staleness.reads += usize::from(self.unordered_keys.contains(&anomaly.key));
+                let sentence = anomaly.sentence.clone();
+                self.add_stale_read(
+                    &anomaly.key,
+                    Stale { read, late_ns: anomaly.late_ns, writes: 1, sentence },
+                );
+            }
         }
     }
 
@@ -154,6 +172,7 @@ impl Tally {
         let (own, new) = (&mut self.staleness, other.staleness);
         own.reads += new.reads;
         own.stale += new.stale;
+        own.stale_reads.extend(new.stale_reads);
         own.worst_writes = own.worst_writes.max(new.worst_writes);
         if new.worst.is_some() && (new.worst_ns, &other.worst_key) >= (own.worst_ns, &self.worst_key) {
             (own.worst_ns, own.worst) = (new.worst_ns, new.worst);
@@ -206,6 +225,7 @@ impl Tally {
             return;
         }
         let Some(order) = write_order_of(operations) else {
+            self.unordered_keys.insert(Arc::clone(key));
             return Guarantee::ALL.iter().for_each(|&guarantee| self.mark_unknown(guarantee));
         };
         let (sequential, (sessions, ())) = rayon::join(
@@ -242,14 +262,20 @@ impl Tally {
 
     fn staleness(&mut self, key: &Arc<str>, order: &WriteOrder<'_>, notation: &Notation) {
         self.staleness.reads += order.reads();
-        for Stale { late_ns, writes, sentence } in order.stale(notation) {
-            self.staleness.stale += 1;
-            self.staleness.worst_writes = self.staleness.worst_writes.max(writes);
-            if (late_ns, Some(key)) >= (self.staleness.worst_ns, self.worst_key.as_ref()) {
-                self.staleness.worst_ns = late_ns;
-                self.staleness.worst = Some(sentence);
-                self.worst_key = Some(Arc::clone(key));
-            }
+        for stale in order.stale(notation) {
+            self.add_stale_read(key, stale);
+        }
+    }
+
+    fn add_stale_read(&mut self, key: &Arc<str>, stale: Stale) {
+        let Stale { read, late_ns, writes, sentence } = stale;
+        self.staleness.stale += 1;
+        self.staleness.stale_reads.insert(read);
+        self.staleness.worst_writes = self.staleness.worst_writes.max(writes);
+        if (late_ns, Some(key)) >= (self.staleness.worst_ns, self.worst_key.as_ref()) {
+            self.staleness.worst_ns = late_ns;
+            self.staleness.worst = Some(sentence);
+            self.worst_key = Some(Arc::clone(key));
         }
     }
 

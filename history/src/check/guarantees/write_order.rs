@@ -20,6 +20,7 @@ const UNANSWERED: u64 = u64::MAX;
 
 /// A stale read.
 pub(crate) struct Stale {
+    pub(crate) read: OpId,
     pub(crate) late_ns: u64,
     pub(crate) writes: usize,
     pub(crate) sentence: String,
@@ -371,7 +372,7 @@ impl WriteOrder<'_> {
                 read.key,
                 notation.span(late_ns)
             );
-            stale.push(Stale { late_ns, writes, sentence });
+            stale.push(Stale { read: read.id, late_ns, writes, sentence });
         }
         stale
     }

@@ -211,8 +211,8 @@ impl<'a> Checker<'a> {
             }
             Origin::Parses(_) => match (self.missed(seen), seen.role) {
                 (None, _) => {}
-                (Some(_), Role::Read) => self.findings.permit("stale read"),
-                (Some(_), Role::Comparison) => self.findings.permit("stale comparison"),
+                (Some(_), Role::Read) => self.findings.permit("stale read", culprit),
+                (Some(_), Role::Comparison) => self.findings.permit("stale comparison", culprit),
                 (Some(update), Role::Replaced | Role::Rewritten) => {
                     self.report_lost(update, seen, |excerpts| {
                         format!(

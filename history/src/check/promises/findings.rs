@@ -22,11 +22,12 @@ pub(super) enum Kind {
     NotSequential,
 }
 
-/// The violations with one example of each kind, and the counts of what is permitted.
+/// The violations with one example of each kind, and the anomalies that are permitted.
 #[derive(Default)]
 pub(super) struct Findings {
     violations: BTreeMap<Kind, Violation>,
-    permitted: BTreeMap<&'static str, usize>,
+    /// The culprits, by kind.
+    permitted: BTreeMap<&'static str, Vec<u64>>,
 }
 
 impl Kind {
@@ -53,38 +54,43 @@ impl Findings {
         operations: impl IntoIterator<Item = &'a Operation>,
         sentence: impl FnOnce() -> String,
     ) {
-        let first = || {
-            let mut ids = Vec::new();
-            for operation in operations {
-                if !ids.contains(&operation.id.0) {
-                    ids.push(operation.id.0);
-                }
+        let mut ids = operations.into_iter().map(|operation| operation.id.0);
+        if let Some(known) = self.violations.get_mut(&kind) {
+            return known.repeat(ids.next());
+        }
+        let mut distinct = Vec::new();
+        for id in ids {
+            if !distinct.contains(&id) {
+                distinct.push(id);
             }
-            Violation { kind: kind.name(), sentence: printable(&sentence()), operations: ids, count: 0 }
-        };
-        self.violations.entry(kind).or_insert_with(first).count += 1;
+        }
+        self.violations.insert(kind, Violation::new(kind.name(), printable(&sentence()), distinct));
     }
 
-    pub(super) fn permit(&mut self, kind: &'static str) {
-        *self.permitted.entry(kind).or_default() += 1;
+    pub(super) fn permit(&mut self, kind: &'static str, culprit: &Operation) {
+        self.permitted.entry(kind).or_default().push(culprit.id.0);
     }
 
     /// Counts the lost writes as permitted, and returns whether there are any.
     pub(super) fn permit_losses(&mut self) -> bool {
         let Some(lost) = self.violations.remove(&Kind::LostWrite) else { return false };
-        self.permitted.insert(lost.kind, lost.count);
+        self.permitted.insert(lost.kind, lost.culprits);
         true
     }
 
-    /// Takes back the permission for stale reads and comparisons, and returns how many there were.
-    pub(super) fn revoke_stale_reads(&mut self) -> usize {
-        ["stale read", "stale comparison"].iter().filter_map(|kind| self.permitted.remove(kind)).sum()
+    /// Takes back the permission for stale reads and comparisons, and returns those.
+    pub(super) fn revoke_stale_reads(&mut self) -> Vec<u64> {
+        ["stale read", "stale comparison"]
+            .iter()
+            .filter_map(|kind| self.permitted.remove(kind))
+            .flatten()
+            .collect()
     }
 
-    /// Counts reads that miss a write which an earlier read had shown, before that write was acknowledged.
-    pub(super) fn permit_nonmonotonic_reads(&mut self, count: usize) {
-        if count > 0 {
-            self.permitted.insert("nonmonotonic read", count);
+    /// Permits reads that miss a write which an earlier read had shown, before that write was acknowledged.
+    pub(super) fn permit_nonmonotonic_reads(&mut self, reads: Vec<u64>) {
+        if !reads.is_empty() {
+            self.permitted.insert("nonmonotonic read", reads);
         }
     }
 
@@ -97,14 +103,16 @@ impl Findings {
     }
 
     pub(super) fn merge(&mut self, other: Findings) {
-        for (kind, violation) in other.violations {
-            self.violations
-                .entry(kind)
-                .and_modify(|known| known.count += violation.count)
-                .or_insert(violation);
+        for (kind, mut violation) in other.violations {
+            if let Some(known) = self.violations.get_mut(&kind) {
+                known.count += violation.count;
+                known.culprits.append(&mut violation.culprits);
+            } else {
+                self.violations.insert(kind, violation);
+            }
         }
-        for (kind, count) in other.permitted {
-            *self.permitted.entry(kind).or_default() += count;
+        for (kind, culprits) in other.permitted {
+            self.permitted.entry(kind).or_default().extend(culprits);
         }
     }
 
@@ -118,8 +126,9 @@ impl Findings {
             .iter()
             .map(|violation| format!("{}: {}", violation.kind, violation.sentence))
             .collect();
-        let permitted: Vec<String> =
-            self.permitted.iter().map(|(kind, count)| counted(*count, kind)).collect();
+        let counts =
+            BTreeMap::from_iter(self.permitted.iter().map(|(kind, culprits)| (*kind, culprits.len())));
+        let permitted: Vec<String> = counts.iter().map(|(kind, count)| counted(*count, kind)).collect();
         let analysis = match (explanation.first(), otherwise) {
             (Some(first), _) => Analysis::new(Verdict::Invalid, first),
             (None, Err(reason)) => Analysis::new(Verdict::Unknown, &reason),
@@ -129,7 +138,14 @@ impl Findings {
             }
         };
         let counterexample = violations.first().map(|first| first.operations.clone()).unwrap_or_default();
-        Analysis { counterexample, explanation, violations, permitted: self.permitted, ..analysis }
+        Analysis {
+            counterexample,
+            explanation,
+            violations,
+            permitted: counts,
+            permitted_culprits: self.permitted,
+            ..analysis
+        }
     }
 }
 

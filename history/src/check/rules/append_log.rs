@@ -151,7 +151,7 @@ impl Rules for Logs {
                 report_short_read("stale read", read, offset, earlier, findings);
             } else if horizon.before(read).is_some_and(|known| is_missed(&known)) {
                 let is_regular = self.promise == Consistency::Regular;
-                findings.permit(if is_regular { "nonmonotonic read" } else { "stale read" }, 1);
+                findings.permit_in(if is_regular { "nonmonotonic read" } else { "stale read" }, read);
             }
         }
         let is_unchecked = log.entries.iter().any(|Entry { at, action }| match action {

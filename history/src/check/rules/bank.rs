@@ -140,7 +140,7 @@ impl Banks {
                     format!("the read {read} found no account, although {open} had opened them")
                 });
             } else {
-                findings.permit("stale read", 1);
+                findings.permit_in("stale read", read);
             }
         }
     }

@@ -93,7 +93,7 @@ impl Rules for Bounds {
             } else if matches!(promise, Consistency::Regular | Consistency::Linearizable) {
                 findings.violation("stale read", &[read], || sentence("read"));
             } else {
-                findings.permit("stale read", 1);
+                findings.permit_in("stale read", read);
             }
         }
         if promise >= Consistency::Durable && is_end_known {

@@ -76,13 +76,22 @@ pub struct Violation {
     pub operations: Vec<u64>,
     /// The number of anomalies of this kind.
     pub count: usize,
+    /// The culprit of each of them. One operation may be that of several.
+    pub culprits: Vec<u64>,
 }
 
 impl Violation {
     /// Returns a violation that occurred once. The culprit is the first of `operations`.
     #[must_use]
     pub fn new(kind: &'static str, sentence: String, operations: Vec<u64>) -> Violation {
-        Violation { kind, sentence, operations, count: 1 }
+        let culprits = Vec::from_iter(operations.first().copied());
+        Violation { kind, sentence, operations, count: 1, culprits }
+    }
+
+    /// Counts another anomaly of its kind.
+    pub fn repeat(&mut self, culprit: Option<u64>) {
+        self.count += 1;
+        self.culprits.extend(culprit);
     }
 }
 
@@ -362,6 +371,7 @@ struct Findings {
     violations: Vec<Violation>,
     strict: Vec<Violation>,
     permitted: BTreeMap<&'static str, usize>,
+    permitted_culprits: BTreeMap<&'static str, Vec<u64>>,
     /// Whether the promise allows the anomalies in [`LOSSES`].
     permits_losses: bool,
     /// The key of the object that is being checked, which sentences name.
@@ -373,7 +383,7 @@ impl Findings {
     /// Records an anomaly that fails the history, unless it is a loss that the promise allows.
     fn violation(&mut self, kind: &'static str, operations: &[&Witness], sentence: impl FnOnce() -> String) {
         if self.permits_losses && LOSSES.contains(&kind) {
-            return self.permit(kind, 1);
+            return self.permit_in(kind, operations[0]);
         }
         record(&mut self.violations, kind, operations, || {
             let sentence = on_key(self.key.as_deref(), sentence());
@@ -387,7 +397,13 @@ impl Findings {
         record(&mut self.strict, kind, operations, || on_key(self.key.as_deref(), sentence()));
     }
 
-    /// Counts an anomaly that the promise allows.
+    /// Counts an anomaly of one operation that the promise allows.
+    fn permit_in(&mut self, kind: &'static str, culprit: &Witness) {
+        self.permit(kind, 1);
+        self.permitted_culprits.entry(kind).or_default().push(culprit.id);
+    }
+
+    /// Counts anomalies that the promise allows, and for which no single operation is to blame.
     fn permit(&mut self, kind: &'static str, count: usize) {
         if count > 0 {
             *self.permitted.entry(kind).or_default() += count;
@@ -408,7 +424,8 @@ impl Findings {
             analysis.counterexample.clone_from(&first.operations);
             analysis.explanation = self.violations.iter().map(described).collect();
         }
-        Analysis { violations: self.violations, permitted: self.permitted, ..analysis }
+        let Findings { violations, permitted, permitted_culprits, .. } = self;
+        Analysis { violations, permitted, permitted_culprits, ..analysis }
     }
 }
 
@@ -426,13 +443,12 @@ fn record(
     sentence: impl FnOnce() -> String,
 ) {
     if let Some(known) = violations.iter_mut().find(|violation| violation.kind == kind) {
-        known.count += 1;
-        return;
+        return known.repeat(operations.first().map(|culprit| culprit.id));
     }
     let mut operations: Vec<u64> = operations.iter().map(|operation| operation.id).collect();
     let mut cited = BTreeSet::new();
     operations.retain(|id| cited.insert(*id));
-    violations.push(Violation { kind, sentence: sentence(), operations, count: 1 });
+    violations.push(Violation::new(kind, sentence(), operations));
 }
 
 /// Returns whether an operation has read an object, and found it other than empty or zero.

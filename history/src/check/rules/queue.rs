@@ -185,7 +185,9 @@ impl Queue {
             if message.attempts == 1 {
                 let is_overtaken =
                     horizon.before(at).is_some_and(|(later_ns, _)| enqueue.returned_ns < later_ns);
-                findings.permit("reordered message", usize::from(is_overtaken));
+                if is_overtaken {
+                    findings.permit_in("reordered message", at);
+                }
                 if *is_dequeue {
                     horizon.raise(enqueue.invoked_ns, at);
                 }

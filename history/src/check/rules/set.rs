@@ -270,8 +270,8 @@ impl Sets {
         set.follow(0..set.entries.len(), Observer::Everyone, &mut view, |miss| match self.promise {
             Consistency::Linearizable => set.report_miss("stale read", &miss, findings),
             Consistency::Regular if is_stale[miss.read] => {}
-            Consistency::Regular => findings.permit("nonmonotonic read", 1),
-            _ => findings.permit("stale read", 1),
+            Consistency::Regular => findings.permit_in("nonmonotonic read", set.at(miss.read)),
+            _ => findings.permit_in("stale read", set.at(miss.read)),
         });
         if self.promise >= Consistency::Sequential {
             set.check_chain(&mut view.members, findings);

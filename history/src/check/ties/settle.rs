@@ -92,7 +92,11 @@ impl Ties {
             Settled::Valid(_) if plain.verdict == Verdict::Valid => plain,
             Settled::Unknown if plain.verdict == Verdict::Unknown => plain,
             // A read is not stale if only a guess makes it so.
-            Settled::Valid(analysis) => Analysis { permitted: plain.permitted, ..analysis },
+            Settled::Valid(analysis) => Analysis {
+                permitted: plain.permitted,
+                permitted_culprits: plain.permitted_culprits,
+                ..analysis
+            },
             Settled::Invalid { outcome, is_one_case: false } => outcome,
             Settled::Invalid { outcome: mut analysis, is_one_case: true } => {
                 analysis.explanation.push(Ties::ONE_CASE.to_owned());

@@ -4,15 +4,18 @@
 
 use std::io::Read;
 
-use crate::formats::TimeStyle;
 use crate::formats::columns::{Columns, Role};
 use crate::formats::edn::parser::Syntax;
 use crate::formats::edn::stream::Forms;
 use crate::formats::error::{ParseError, Place};
+use crate::formats::legend::Legend;
 use crate::formats::time::{Stamp, Unit};
+use crate::formats::{Form, TimeStyle};
 
 /// The entries that are searched for a time with a fraction. A clock rarely strikes so many whole seconds.
 const SAMPLE_ENTRIES: usize = 128;
+/// Jepsen's times are nanoseconds, and messages show milliseconds. Times that are all below this would look the same.
+const SMALL_TIME_MAX: u64 = 1_000_000;
 
 /// The fields of an event, with Jepsen's names for them.
 const FIELDS: [(Role, &str); 6] = [
@@ -33,6 +36,8 @@ pub(crate) struct Dialect {
     pub(crate) implied_unit: Option<Unit>,
     /// The first times.
     stamps: Vec<Stamp>,
+    /// The processes that the first entries name by other than a number.
+    named_processes: Vec<Form>,
     /// Whether the first entries are intact and have no times.
     pub(crate) is_timeless: bool,
 }
@@ -80,6 +85,13 @@ impl Dialect {
                 // A field that has Jepsen's name for something else must not be taken for it.
                 dialect.renamed.push(Renamed { in_file: in_jepsen.to_owned(), in_jepsen: "" });
             }
+            if role == Role::Client {
+                for process in entries.iter().map(|entry| entry.get(in_file)) {
+                    if process.name().is_some() && !dialect.named_processes.contains(process) {
+                        dialect.named_processes.push(process.clone());
+                    }
+                }
+            }
             if role == Role::Time {
                 let stamps = entries.iter().filter_map(|entry| Stamp::of_form(entry.get(in_file)).ok());
                 dialect.stamps = stamps.collect();
@@ -110,6 +122,23 @@ impl Dialect {
     pub(crate) fn time_style(&self) -> Option<TimeStyle> {
         let styles = self.stamps.iter().filter_map(|stamp| stamp.style(self.stated_unit, self.implied_unit));
         styles.min_by_key(|style| style.decimals)
+    }
+
+    /// Returns the legend of a file whose times could not be found again in Ordeal's notation: dates, and small numbers.
+    pub(crate) fn legend(&self) -> Option<Legend> {
+        let style = self.time_style()?;
+        let is_small = |stamp: &Stamp| stamp.to_ns(None).is_ok_and(|time_ns| time_ns < Some(SMALL_TIME_MAX));
+        let has_dates =
+            self.stamps.iter().any(|stamp| matches!(stamp, Stamp::Date { .. } | Stamp::LocalDate { .. }));
+        let has_small_numbers = style.is_plain() && self.stamps.iter().all(is_small);
+        if !has_dates && !has_small_numbers {
+            return None;
+        }
+        // Later times may have digits where the first ones happen to have zeros.
+        let styles = self.stamps.iter().filter_map(|stamp| stamp.style(None, None));
+        let decimals = styles.map(|style| style.decimals).max().unwrap_or(0);
+        let step_ns = if has_dates { 10_u64.pow(9_u32.saturating_sub(decimals.into())) } else { 1 };
+        Some(Legend::of_sample(style, step_ns, &self.named_processes))
     }
 
     pub(super) fn unit(&self) -> Option<Unit> {

@@ -202,7 +202,8 @@ impl Matcher {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let ambiguity =
             self.rules.layout.ambiguity().filter(|_| self.has_seen_pair && self.rules.independent.is_none());
-        let names = self.names.iter().filter(|(name, _)| !name.starts_with("nil ")).take(5);
+        let is_unlisted = |name: &String| !name.starts_with("nil ") && !self.reserved.contains_key(name);
+        let names = self.names.iter().filter(|(name, _)| is_unlisted(name)).take(5);
         let names: Vec<String> = names.map(|(name, client)| format!("{name} is c{client}")).collect();
         let warnings = [
             self.clock.has_guessed.then(|| "lines without a time are shown one millisecond apart".to_owned()),
@@ -210,7 +211,7 @@ impl Matcher {
                 .contradictions
                 .describe("timestamps contradict the order of the lines, and the verdict follows the lines"),
             ambiguity.map(str::to_owned),
-            (!names.is_empty() && !self.notation.follows_file())
+            (!names.is_empty())
                 .then(|| format!("named processes are checked as clients: {}", names.join(", "))),
             self.overridden
                 .describe("the value of an :ok differs from that of its invocation, and replaces it"),
