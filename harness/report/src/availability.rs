@@ -12,15 +12,17 @@ use super::markup::{self, Text};
 
 const FAULTS_MAX: usize = 300;
 const NAME_CHARS: usize = 120;
-const LEGEND: &str = "first: from the start of a fault to the first success. gap: the longest time in which a shard \
-    had requests but no success. lost: the drop in throughput. recover: from the end of the fault until every shard \
-    had a success. normal: until throughput was back at 90 %.";
+const LEGEND: &str = "first: from the start of a fault to the first success. gap: the longest time with requests \
+    but no success. lost: the drop in throughput. recover: from the end of the fault to the next success. normal: until \
+    throughput was back at 90 %.";
+const SHARDS_LEGEND: &str = "gap and recover are those of the worst shard.";
 
 /// Returns the section, unless no fault was measured.
 pub(super) fn section(
     availability: &Availability,
     spans: &[FaultSpan],
     dir: &RunDir,
+    shards: u32,
     speed: Option<u32>,
 ) -> Html {
     if availability.faults.is_empty() {
@@ -29,15 +31,15 @@ pub(super) fn section(
     let kinds = &LoggedKinds::read(dir);
     let split = dir.read_split_availability();
     let by_fault = html! {
-        table {
+        table.cards {
             (header("began", split.is_some(), "concurrent faults"))
             tbody {
                 @for fault in availability.faults.iter().take(FAULTS_MAX) {
                     tr {
                         td { (linked_name(fault, spans, kinds)) }
-                        td { (seconds(fault.began_ns / 1_000_000)) }
+                        td data-label="began" { (seconds(fault.began_ns / 1_000_000)) }
                         (metrics(&fault.metrics, split.as_ref().map(|split| split.of_fault(fault.fault))))
-                        td { (Text(concurrent(fault, spans))) }
+                        td data-label="concurrent faults" { (Text(concurrent(fault, spans))) }
                     }
                 }
             }
@@ -46,14 +48,14 @@ pub(super) fn section(
     };
     html! {
         h2 { "Availability" }
-        p.dim { (LEGEND) }
+        p.dim { (LEGEND) @if shards > 1 { " " (SHARDS_LEGEND) } }
         @if split.is_some() {
             p.dim { "write gap, read gap: the gap of the writes alone, and of the reads alone." }
         }
         @if let Some(speed) = speed {
             p.dim { "These times are real. The nodes' clocks ran " (speed) " times faster." }
         }
-        table {
+        table.cards {
             (header("", split.is_some(), ""))
             tbody {
                 @for worst in availability.worst_by_kind(kinds) {
@@ -87,10 +89,10 @@ fn header(second: &str, is_split: bool, last: &str) -> Html {
 /// Returns a cell for each metric.
 fn metrics(unavailability: &Unavailability, apart: Option<SplitMetrics>) -> Html {
     html! {
-        @for metric in Metric::ALL { td { (unavailability.words(metric)) } }
+        @for metric in Metric::ALL { td data-label=(metric) { (unavailability.words(metric)) } }
         @if let Some(SplitMetrics { writes, reads }) = apart {
-            td { (writes.words(Metric::Gap)) }
-            td { (reads.words(Metric::Gap)) }
+            td data-label="write gap" { (writes.words(Metric::Gap)) }
+            td data-label="read gap" { (reads.words(Metric::Gap)) }
         }
     }
 }

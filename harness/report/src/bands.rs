@@ -1,5 +1,7 @@
 //! Intervals that drawings show above the operations: faults and episodes.
 
+use std::collections::HashMap;
+
 use ordeal_base::text::head;
 use ordeal_history::formats::FaultNote;
 use ordeal_results::artifacts::{Coverage, FaultSpan};
@@ -12,6 +14,8 @@ const NOTE_CHARS: usize = 1_000;
 /// A fault, or an episode that groups several.
 pub struct Band {
     pub kind: String,
+    /// Its place among those of its kind, from 1.
+    pub number: usize,
     pub name: String,
     pub from_ns: u64,
     pub until_ns: Option<u64>,
@@ -19,21 +23,32 @@ pub struct Band {
     pub is_fault: bool,
 }
 
+/// Finds the bands of an operation without a look at each of them.
+pub(super) struct Overlaps<'a> {
+    /// In the order in which they began.
+    pub bands: Vec<&'a Band>,
+    /// For each, the latest end among those up to it.
+    latest_ends_ns: Vec<u64>,
+}
+
 impl Band {
-    pub fn of_span(span: &FaultSpan) -> Band {
-        Band {
+    pub fn of_spans(spans: &[FaultSpan]) -> Vec<Band> {
+        let band = |span: &FaultSpan| Band {
             kind: span.kind.category().to_string(),
+            number: 0,
             name: span.name.clone(),
             // As in the headline and the logs: a fault can take effect before it counts as applied.
             from_ns: span.asked_ns(),
             until_ns: span.undone_ns(),
             is_fault: true,
-        }
+        };
+        numbered(spans.iter().map(band).collect())
     }
 
     pub(super) fn of_episodes(coverage: &Coverage) -> impl Iterator<Item = Band> {
-        coverage.episodes.iter().map(|episode| Band {
+        (1..).zip(&coverage.episodes).map(|(number, episode)| Band {
             kind: "episode".to_owned(),
+            number,
             name: episode.name.clone(),
             from_ns: episode.from_ns,
             until_ns: Some(episode.until_ns),
@@ -74,11 +89,23 @@ impl Band {
                 None if is_stop => {}
                 None => {
                     let until_ns = (!is_start).then_some(note.time_ns);
-                    bands.push(Band { kind, name, from_ns: note.time_ns, until_ns, is_fault: true });
+                    bands.push(Band {
+                        kind,
+                        number: 0,
+                        name,
+                        from_ns: note.time_ns,
+                        until_ns,
+                        is_fault: true,
+                    });
                 }
             }
         }
-        bands
+        numbered(bands)
+    }
+
+    /// Returns the name by which a filter selects it alone, such as `partition#2`.
+    pub fn id(&self) -> String {
+        format!("{}#{}", self.kind, self.number)
     }
 
     /// Whether it lasted into the time of an operation. One that never returned has no end.
@@ -91,9 +118,10 @@ impl Band {
         head(&self.name, NAME_CHARS)
     }
 
-    /// Returns the text that a filter searches.
-    pub(super) fn searched(&self) -> String {
-        format!("{} {}", self.kind, self.label()).to_lowercase()
+    /// Whether it is a fault that has this id, or this text in its kind or name. `text` is in lower case.
+    pub(super) fn is_named(&self, text: &str) -> bool {
+        let searched = format!("{} {}", self.kind, self.label()).to_lowercase();
+        self.is_fault && (searched.contains(text) || self.id().to_lowercase() == text)
     }
 
     /// Returns the name of the band's colour in `style.css`.
@@ -106,6 +134,37 @@ impl Band {
             _ => "fault",
         }
     }
+}
+
+impl<'a> Overlaps<'a> {
+    pub(super) fn new(bands: impl Iterator<Item = &'a Band>) -> Self {
+        let mut bands = Vec::from_iter(bands);
+        bands.sort_by_key(|band| band.from_ns);
+        let mut latest_ends_ns = Vec::new();
+        let mut latest_ns = 0;
+        for band in &bands {
+            latest_ns = band.until_ns.unwrap_or(u64::MAX).max(latest_ns);
+            latest_ends_ns.push(latest_ns);
+        }
+        Overlaps { bands, latest_ends_ns }
+    }
+
+    /// Returns the positions in `bands` of those that lasted into the time of an operation.
+    pub(super) fn of(&self, invoked_ns: u64, returned_ns: Option<u64>) -> impl Iterator<Item = usize> {
+        let first = self.latest_ends_ns.partition_point(|&end_ns| end_ns < invoked_ns);
+        let begun = self.bands.partition_point(|band| band.from_ns <= returned_ns.unwrap_or(u64::MAX));
+        (first..begun).filter(move |&position| self.bands[position].overlaps(invoked_ns, returned_ns))
+    }
+}
+
+fn numbered(mut bands: Vec<Band>) -> Vec<Band> {
+    let mut counts = HashMap::<String, usize>::new();
+    for band in &mut bands {
+        let count = counts.entry(band.kind.clone()).or_default();
+        *count += 1;
+        band.number = *count;
+    }
+    bands
 }
 
 /// Puts the kind first, because the value of a partition goes on to list every link.

@@ -1,4 +1,5 @@
-//! The Cause pane: the diagnosis of a failure as three columns of entries.
+//! The Cause pane: the diagnosis of a failure as three columns of entries. Each anomaly has its own, and `script/proof.js`
+//! shows that of the current one.
 //!
 //! Each entry stands for one line of the log pane, and may name an operation and a node. `script/links.js` makes it a
 //! link to the view that shows those.
@@ -27,7 +28,7 @@ pub(super) struct CauseEntry {
     node: Option<String>,
     /// The line that it leads to.
     pub line: LogLine,
-    /// Whether the logs of the run have that line. If not, the log pane adds it.
+    /// Whether the logs of the run have that line. If not, the log pane adds it for the first cause.
     pub is_logged: bool,
 }
 
@@ -38,6 +39,16 @@ enum Column {
     RepeatedReads,
     Events,
     Logs,
+}
+
+/// Returns the first cause, and the others as templates that can take its place.
+pub(super) fn section(causes: &[CausePane<'_>]) -> Html {
+    html! {
+        @if let [first, further @ ..] = causes {
+            section #diagnosis { (first.columns()) }
+            @for cause in further { template.cause { (cause.columns()) } }
+        }
+    }
 }
 
 impl<'a> CausePane<'a> {
@@ -73,7 +84,7 @@ impl<'a> CausePane<'a> {
         CausePane { diagnosis, entries }
     }
 
-    pub fn section(&self) -> Html {
+    fn columns(&self) -> Html {
         let diagnosis = self.diagnosis;
         let data_title = diagnosis.effect.map_or("The data".to_owned(), |it| format!("The data: {it}"));
         let summary = html! {
@@ -91,11 +102,9 @@ impl<'a> CausePane<'a> {
             ("clues", logs_title.to_owned(), Html::default(), self.items(Column::Logs)),
         ];
         html! {
-            section #diagnosis {
-                @for (class, title, summary, items) in columns {
-                    @if !markup::is_empty(&summary) || !markup::is_empty(&items) {
-                        div class=(class) { h2 { (title) } (summary) ul { (items) } }
-                    }
+            @for (class, title, summary, items) in columns {
+                @if !markup::is_empty(&summary) || !markup::is_empty(&items) {
+                    div class=(class) { h2 { (title) } (summary) ul { (items) } }
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use ordeal_base::text::head;
 use ordeal_history::display::{moment, printable, shell_word};
-use ordeal_results::artifacts::{Diagnosis, Incident, LogLine, RareLine, RunCounts, RunDir};
+use ordeal_results::artifacts::{Diagnosis, Effect, Incident, LogLine, RareLine, RunCounts, RunDir};
 use ordeal_results::diagnosis::log_templates;
 
 use super::unsynced;
@@ -20,29 +20,65 @@ const LEADS_MAX: usize = 2;
 const LEAD_CHARS: usize = 85;
 const FINAL_READS_MAX: usize = 3;
 
+/// Rows under one label. Their values are safe for a terminal.
+pub(super) struct Group {
+    pub label: String,
+    pub values: Vec<String>,
+    pub urgency: Urgency,
+}
+
+/// How much a reader needs the first row of a group. Each further row of the group is one step less urgent.
+#[derive(Clone, Copy)]
+pub(super) enum Urgency {
+    High,
+    Medium,
+    Low,
+}
+
+impl Group {
+    pub(super) fn new(label: &str, urgency: Urgency, values: impl IntoIterator<Item = String>) -> Group {
+        Group { label: label.to_owned(), values: values.into_iter().collect(), urgency }
+    }
+}
+
 /// Returns labels and values that are safe for a terminal. An empty label continues the row above.
 #[must_use]
 pub fn rows(diagnosis: &Diagnosis, run: Option<&RunDir>) -> Vec<(String, String)> {
-    let mut rows = data_rows(diagnosis);
-    let mut add = |label: &str, lines: Vec<String>| {
-        let labels = std::iter::once(label).chain(std::iter::repeat(""));
-        rows.extend(labels.map(str::to_owned).zip(lines));
-    };
+    let mut rows = Vec::new();
+    for Group { label, values, .. } in groups(diagnosis) {
+        let labels = std::iter::once(label).chain(std::iter::repeat(String::new()));
+        rows.extend(labels.zip(values));
+    }
+    if let Some(run) = run {
+        rows.push(("logs".to_owned(), logs_command(diagnosis, run, &run.path().display().to_string())));
+    }
+    rows
+}
+
+/// Returns the rows on the data, the suspect faults, the other events and the logs.
+pub(super) fn groups(diagnosis: &Diagnosis) -> Vec<Group> {
+    let mut groups: Vec<Group> = Vec::new();
+    for (label, value) in data_rows(diagnosis) {
+        // A further final read says the same as the first, unless the replicas disagree.
+        let is_repetition = groups.last().is_some_and(|last| last.label == label)
+            && diagnosis.effect != Some(Effect::Divergent);
+        groups.push(Group::new(&label, if is_repetition { Urgency::Low } else { Urgency::High }, [value]));
+    }
     let (suspects, others): (Vec<&Incident>, Vec<&Incident>) =
         diagnosis.incidents.iter().partition(|incident| diagnosis.is_suspect(incident));
     let label = if diagnosis.suspects_ns.len() > 1 { "suspects" } else { "suspect" };
-    add(label, suspects.iter().map(|incident| shortened(&incident.line())).collect());
-    add(unsynced::LABEL, unsynced::timed_lines(diagnosis));
+    groups.push(Group::new(
+        label,
+        Urgency::High,
+        suspects.iter().map(|incident| shortened(&incident.line())),
+    ));
+    groups.push(Group::new(unsynced::LABEL, Urgency::High, unsynced::timed_lines(diagnosis)));
     let others = others.iter().map(|incident| shortened(&incident.line()));
-    add("at the time", others.chain(omitted(diagnosis)).collect());
+    groups.push(Group::new("at the time", Urgency::Medium, others.chain(omitted(diagnosis))));
     let stalls = diagnosis.stalls.iter().map(|it| printable(&format!("{} {}", moment(it.at_ns), it.text())));
-    add("stalled", stalls.collect());
-    add("in the logs", log_rows(diagnosis));
-    add(
-        "logs",
-        Vec::from_iter(run.map(|run| logs_command(diagnosis, run, &run.path().display().to_string()))),
-    );
-    rows
+    groups.push(Group::new("stalled", Urgency::High, stalls));
+    groups.push(Group::new("in the logs", Urgency::High, log_rows(diagnosis)));
+    groups
 }
 
 /// Returns the log lines, the most telling first, each with the reasons for its choice.
@@ -81,7 +117,7 @@ pub(super) fn lead_rows(diagnosis: &Diagnosis, is_cut: bool) -> Vec<(&'static st
             0 => {}
             1 => rows.push(("suspect", printable(&list))),
             _ if list.chars().count() <= LEAD_CHARS => rows.push(("suspects", printable(&list))),
-            count => rows.push(("suspects", format!("any of {count} faults; `ordeal show` lists them"))),
+            count => rows.push(("suspects", format!("any of {count} faults; `ordeal show -v` lists them"))),
         }
     }
     if let Some(line) = unsynced::first_line(diagnosis, LEAD_CHARS) {

@@ -47,10 +47,13 @@ impl<'a> Reasons<'a> {
         for text in reasons.values() {
             variants.entry(mask::template(text)).or_default().insert(text.clone());
         }
+        variants.retain(|_, texts| texts.len() > VARIANTS_MAX);
+        let merged = HashMap::<_, _>::from_iter(
+            variants.iter().map(|(template, texts)| (template, common_text(texts))),
+        );
         for text in reasons.values_mut() {
-            let template = mask::template(text);
-            if variants[&template].len() > VARIANTS_MAX {
-                *text = template;
+            if let Some(common) = merged.get(&mask::template(text)) {
+                text.clone_from(common);
             }
         }
         Reasons(reasons)
@@ -107,7 +110,7 @@ impl ErrorCount {
         self.failed + self.unknown
     }
 
-    fn line(&self, notation: &Notation) -> String {
+    pub(super) fn line(&self, notation: &Notation) -> String {
         let counts = [(self.failed, "failed"), (self.unknown, "unknown")];
         let counts =
             counts.iter().filter(|(count, _)| *count > 0).map(|(count, word)| format!("{count} {word}"));
@@ -125,6 +128,20 @@ pub fn error_excerpt(error: &str, chars_max: usize) -> String {
         return error.to_owned();
     }
     ends(last_attempt(error), chars_max)
+}
+
+/// Returns the first of several texts with one template, masked in the words that differ among them.
+fn common_text(variants: &BTreeSet<String>) -> String {
+    let mut others = Vec::from_iter(variants.iter().map(|text| text.split(' ')));
+    let mut words = Vec::new();
+    for word in others.swap_remove(0) {
+        let mut is_common = true;
+        for other in &mut others {
+            is_common &= other.next() == Some(word);
+        }
+        words.push(if is_common { word.to_owned() } else { mask::template(word) });
+    }
+    words.join(" ")
 }
 
 /// The store's client sums up its attempts before it quotes the last error.
@@ -166,6 +183,12 @@ mod tests {
             assert!(without_node(&error).contains("disk is full"));
             assert_eq!(error_excerpt(&error, 4_096), error);
         }
+    }
+
+    #[test]
+    fn a_merged_reason_keeps_its_punctuation_and_the_numbers_that_all_share() {
+        let errors = (1..6).map(|node| format!("not the leader of g1; n{node} has a slow disk"));
+        assert_eq!(common_text(&errors.collect()), "not the leader of g1; # has a slow disk");
     }
 
     #[test]

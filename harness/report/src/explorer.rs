@@ -15,6 +15,7 @@ pub(super) const FILTER: Html = Html::from_already_escaped_const(include_str!("f
 pub(super) const PLOTS: Html = Html::from_already_escaped_const(include_str!("frames/plots.html"));
 pub(super) const VALUES: Html = Html::from_already_escaped_const(include_str!("frames/values.html"));
 pub(super) const TABLE: Html = Html::from_already_escaped_const(include_str!("frames/table.html"));
+pub(super) const COUNTS: Html = Html::from_already_escaped_const(include_str!("frames/counts.html"));
 const MESSAGES: Html = Html::from_already_escaped_const(include_str!("frames/messages.html"));
 const TABS: Html = Html::from_already_escaped_const(include_str!("frames/tabs.html"));
 const LOGS: Html = Html::from_already_escaped_const(include_str!("frames/logs.html"));
@@ -82,7 +83,7 @@ impl Explorer {
             (pane("counterexample", "Counterexample", &self.proof))
             @if has_history && !is_failure { (PLOTS) }
             @if self.log_data.is_some() { (LOGS) }
-            @if has_history { (TABLE) (VALUES) }
+            @if has_history { (TABLE) (COUNTS) (VALUES) }
             @if self.messages.is_some() { (MESSAGES) }
             @if has_history && is_failure { (PLOTS) }
             (pane("warnings", "Warnings", &self.warnings.section()))

@@ -4,7 +4,7 @@ use ordeal_history::check::{CheckError, Pipeline};
 use ordeal_history::display::{Notation, Row, Timeline};
 use ordeal_history::formats::{Caveats, FaultNote};
 use ordeal_history::models::ModelKind;
-use ordeal_history::{Budget, History};
+use ordeal_history::{Budget, ClientId, History};
 use ordeal_results::artifacts::RunDir;
 use ordeal_results::verdict::histories;
 use ordeal_results::verdict::workload::recorded;
@@ -67,10 +67,14 @@ impl Listing {
         Ok(Listing::Rows(history.rows()?))
     }
 
+    /// Returns the operations that were recorded.
     #[must_use]
     pub fn entries(&self) -> Vec<&dyn Entry> {
         match self {
-            Listing::Keys(history) => entries(&history.operations),
+            Listing::Keys(history) => {
+                let recorded = history.operations.iter().filter(|op| op.client != ClientId::INITIAL);
+                recorded.map(|op| op as &dyn Entry).collect()
+            }
             Listing::Rows(rows) => entries(rows),
         }
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::bands::Band;
-use super::explorer::{self, DATA_ID, FILTER, PLOTS, TABLE, VALUES};
+use super::explorer::{self, COUNTS, DATA_ID, FILTER, PLOTS, TABLE, VALUES};
 use super::listing::Listing;
 use super::page::Heading;
 use super::table::Context;
@@ -45,7 +45,7 @@ pub fn page(dir: &RunDir) -> anyhow::Result<String> {
         settings.nodes, settings.clients, settings.workload
     );
     let upper = html! { (FRAME) div.toolbar { (FILTER) } };
-    let panes = html! { (PLOTS) (TABLE) (VALUES) };
+    let panes = html! { (PLOTS) (TABLE) (COUNTS) (VALUES) };
     let sections = [
         markup::note(&about),
         explorer::frame(&upper, &panes),
@@ -86,7 +86,7 @@ fn read(dir: &RunDir) -> anyhow::Result<(Progress, Value)> {
     let data = TimelineData {
         entries: listing.entries(),
         marks: Mark::of_run(dir, &names),
-        context: Context { bands: faults.iter().map(Band::of_span).collect(), names, ..Context::default() },
+        context: Context { bands: Band::of_spans(&faults), names, ..Context::default() },
         ..TimelineData::default()
     };
     Ok((progress, serde_json::to_value(data.json())?))

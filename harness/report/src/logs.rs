@@ -2,7 +2,8 @@
 //!
 //! A page has room for only part of a large log. It keeps the lines nearest to those that the diagnosis points at.
 
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, HashMap};
+use std::sync::Arc;
 
 use maud::Html;
 use ordeal_base::text::head;
@@ -44,8 +45,8 @@ struct Columns {
     /// Whether later lines were left out.
     #[serde(rename = "isCut")]
     is_cut: bool,
-    /// For each entry of the Cause, the position of its line among all lines, those left out included.
-    cited: Vec<Option<u64>>,
+    /// For each entry of each cause, the position of its line among all lines, those left out included.
+    cited: Vec<Vec<Option<u64>>>,
     /// The time in microseconds at which the pane starts.
     start: u64,
 }
@@ -57,7 +58,23 @@ struct Excerpt {
     /// Whether any after the last of them were left out.
     is_cut: bool,
     /// See [`Columns::cited`].
-    cited: Vec<Option<u64>>,
+    cited: Vec<Vec<Option<u64>>>,
+}
+
+/// Identifies a line. The text of a node's line may have been shortened or filtered, so it does not count.
+#[derive(PartialEq, Eq, Hash)]
+enum LineId {
+    OfNode { node: Arc<str>, number: u64 },
+    OfHarness { at_ns: Option<u64>, text: String },
+}
+
+impl LineId {
+    fn of(line: &LogLine) -> LineId {
+        match &line.node {
+            Some(node) => LineId::OfNode { node: Arc::clone(node), number: line.number },
+            None => LineId::OfHarness { at_ns: line.at_ns, text: line.text.clone() },
+        }
+    }
 }
 
 /// Returns the names of the nodes that have a log.
@@ -70,16 +87,17 @@ pub(super) fn nodes(dir: &RunDir, names: &NodeNames) -> Vec<String> {
 pub(super) fn data(
     dir: &RunDir,
     names: &NodeNames,
-    cause: Option<&CausePane<'_>>,
+    causes: &[CausePane<'_>],
     filter: &dyn Fn(String) -> String,
 ) -> Option<Html> {
     let nodes = nodes(dir, names);
     if nodes.is_empty() {
         return None;
     }
+    let cause = causes.first();
     let entries = cause.map_or(&[][..], |cause| &cause.entries);
     let added = entries.iter().filter(|entry| !entry.is_logged).map(|entry| entry.line.clone()).collect();
-    let Excerpt { kept, is_cut, cited } = select(dir.named_log_lines(added, names), &nodes, cause, filter);
+    let Excerpt { kept, is_cut, cited } = select(dir.named_log_lines(added, names), &nodes, causes, filter);
     let sources = [vec!["--".to_owned()], nodes].concat();
     let mut columns = Columns { sources, is_cut, cited, ..Columns::default() };
     let mut next = 0;
@@ -96,30 +114,31 @@ pub(super) fn data(
 fn select(
     lines: impl Iterator<Item = LogLine>,
     nodes: &[String],
-    cause: Option<&CausePane<'_>>,
+    causes: &[CausePane<'_>],
     filter: &dyn Fn(String) -> String,
 ) -> Excerpt {
+    let cause = causes.first();
     let entries = cause.map_or(&[][..], |cause| &cause.entries);
     let mut times = Vec::from_iter(entries.iter().filter_map(|entry| entry.line.at_ns));
-    if let Some(cause) = cause {
-        times.extend([cause.diagnosis.from_ns, cause.diagnosis.until_ns]);
-    }
-    let mut cited = vec![None; entries.len()];
+    times.extend(causes.iter().flat_map(|cause| [cause.diagnosis.from_ns, cause.diagnosis.until_ns]));
+    times.sort_unstable();
+    let all_entries = causes.iter().flat_map(|cause| &cause.entries);
+    let mut positions = HashMap::<_, _>::from_iter(all_entries.map(|entry| (LineId::of(&entry.line), None)));
     let bytes_max = if cause.is_some() { BYTES_MAX } else { BYTES_MAX_WITHOUT_FAILURE };
     let (mut heap, mut bytes, mut last, mut is_full) = (BinaryHeap::<Kept>::new(), 0, 0, false);
     for (position, mut line) in (0..).zip(lines) {
         let mut is_cited = false;
-        for (entry, found) in entries.iter().zip(&mut cited) {
-            // The text of a node's line may have been shortened or filtered.
-            if entry.line.distance(&line) == Some(0) || entry.line == line {
-                *found = Some(position);
-                is_cited = true;
-            }
+        if let Some(found) = positions.get_mut(&LineId::of(&line)) {
+            *found = Some(position);
+            is_cited = true;
         }
         let distance = match line.at_ns {
             _ if cause.is_none() => Some(position),
             _ if line.node.is_none() || is_cited => Some(0),
-            Some(at_ns) => times.iter().map(|time| time.abs_diff(at_ns).saturating_add(1)).min(),
+            Some(at_ns) => {
+                let before = times.partition_point(|&time| time < at_ns).saturating_sub(1);
+                times[before..].iter().take(2).map(|time| time.abs_diff(at_ns).saturating_add(1)).min()
+            }
             None => entries.iter().filter_map(|entry| entry.line.distance(&line)).min(),
         };
         let distance = distance.unwrap_or(line.number);
@@ -145,5 +164,8 @@ fn select(
     let mut kept = heap.into_vec();
     kept.sort_by_key(|line| line.position);
     let is_cut = kept.last().is_some_and(|line| line.position < last);
-    Excerpt { kept, is_cut, cited }
+    let cited_by = |cause: &CausePane<'_>| {
+        cause.entries.iter().map(|entry| positions[&LineId::of(&entry.line)]).collect()
+    };
+    Excerpt { kept, is_cut, cited: causes.iter().map(cited_by).collect() }
 }

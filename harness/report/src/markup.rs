@@ -69,6 +69,25 @@ pub(super) fn table(
     }
 }
 
+/// Like [`table`], for rows that a narrow screen cannot hold. There each becomes a card, with its first cell as the title.
+pub(super) fn wide_table(columns: &[&str], rows: impl IntoIterator<Item = impl AsRef<[String]>>) -> Html {
+    html! {
+        table.cards {
+            thead { tr { @for name in columns { (header_cell(name)) } } }
+            tbody {
+                @for row in rows {
+                    @if let [title, rest @ ..] = row.as_ref() {
+                        tr {
+                            td { (cell(title)) }
+                            @for (name, text) in columns[1..].iter().zip(rest) { td data-label=(name) { (cell(text)) } }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
 pub(super) fn sentence(text: &str) -> Text<String> {
     Text(head(text, SENTENCE_CHARS))
 }

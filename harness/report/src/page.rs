@@ -23,7 +23,7 @@ use super::markup::{self, Text};
 /// The tag that identifies a file as one of our reports.
 pub const GENERATOR: &str = "<meta name=\"generator\" content=\"ordeal\">";
 /// The tag of the current format. `ordeal serve` draws a stored report again if it lacks the tag.
-pub const PAGE_VERSION: &str = "<meta name=\"ordeal-page\" content=\"4\">";
+pub const PAGE_VERSION: &str = "<meta name=\"ordeal-page\" content=\"5\">";
 /// The length limit of the name in the title of a window.
 const NAME_CHARS: usize = 240;
 
@@ -86,12 +86,20 @@ impl Heading {
         }
     }
 
+    /// Returns the sentence without the verdict that it may begin with, which stands beside it.
+    fn lead(&self) -> String {
+        match self.sentence.split_once(": ") {
+            Some((start, rest)) if start.eq_ignore_ascii_case(&self.verdict) => full_stop(rest),
+            _ => self.sentence.clone(),
+        }
+    }
+
     /// Returns the document that has `sections` below this heading. `name` goes into the window's title.
     pub fn page(&self, name: &str, sections: &[Html]) -> String {
         let body = html! {
             header class=(self.style.class) {
                 h1 { (self.style.sign) (Text(full_stop(&self.verdict).trim_end_matches('.'))) }
-                p.lead { (markup::sentence(&self.sentence)) }
+                p.lead { (markup::sentence(&self.lead())) }
             }
             @if let Some(note) = &self.note { (markup::note(note)) }
             @for section in sections { (section) }

@@ -6,6 +6,7 @@ use ordeal_plan::{ReadLevel, seconds};
 use ordeal_results::artifacts::withheld::Withheld;
 use ordeal_results::artifacts::{Coverage, Event, FaultSpan, FaultTable, RunResult};
 
+use super::bands::Band;
 use super::markup::{self, cell};
 use super::repeat;
 
@@ -130,10 +131,11 @@ pub(super) fn coverage(coverage: &Coverage) -> Html {
 
 pub(super) fn faults(spans: &[FaultSpan], events: &[Event]) -> Html {
     let at = |ns: u64| seconds(ns / 1_000_000);
-    let rows = spans.iter().take(FAULTS_MAX).map(|span| {
+    let rows = spans.iter().zip(Band::of_spans(spans)).take(FAULTS_MAX).map(|(span, band)| {
         let healed = span.undone_ns().map_or("never".to_owned(), at);
         [
             span.name.clone(),
+            band.id(),
             at(span.asked_ns()),
             at(span.applied_ns()),
             at(span.verified_ns()),
@@ -142,7 +144,7 @@ pub(super) fn faults(spans: &[FaultSpan], events: &[Event]) -> Html {
         ]
     });
     let injected = html! {
-        (markup::table(&["fault", "requested", "applied", "verified", "healed", "evidence"], rows))
+        (markup::wide_table(&["fault", "id", "requested", "applied", "verified", "healed", "evidence"], rows))
         (markup::omitted(spans.len(), FAULTS_MAX))
     };
     let mut missed = Vec::new();

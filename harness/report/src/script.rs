@@ -28,12 +28,21 @@ pub(super) const STATE: &[Module] = modules![
     "panes.js",
     "address.js"
 ];
-/// The links of the Cause, and the choice among the counterexamples.
-pub(super) const EVIDENCE: &[Module] = modules!["links.js", "proof.js"];
+/// The choice among the anomalies, and the links of their causes.
+pub(super) const EVIDENCE: &[Module] = modules!["proof.js", "links.js"];
 pub(super) const LOGS: &[Module] = modules!["log-pane.js"];
 /// The views of the operations that also work while a run is in progress.
-pub(super) const VIEWS: &[Module] =
-    modules!["filter-bar.js", "chart.js", "series.js", "plots.js", "errors.js", "values.js", "table.js"];
+pub(super) const VIEWS: &[Module] = modules![
+    "filter-bar.js",
+    "chart.js",
+    "counts.js",
+    "count-table.js",
+    "series.js",
+    "plots.js",
+    "errors.js",
+    "values.js",
+    "table.js"
+];
 pub(super) const MESSAGES: &[Module] = modules!["messages.js"];
 pub(super) const LIVE: &[Module] = modules!["live.js"];
 /// Its files share one scope.

@@ -2,7 +2,7 @@
 //!
 //! The terminal evaluates a [filter](super::filter) on this same table, so that both select the same operations.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ordeal_base::text::head;
@@ -11,6 +11,8 @@ use ordeal_history::display::{AccessKind, Notation, Status};
 use ordeal_history::formats::{Origins, TimeStyle};
 use ordeal_output::escape::tail;
 use ordeal_plan::NodeNames;
+use ordeal_results::verdict::Culprits;
+use rustc_hash::FxHashMap;
 use serde::Serialize;
 
 use super::bands::Band;
@@ -30,6 +32,18 @@ pub struct Context {
     pub names: NodeNames,
     pub origins: Origins,
     pub notation: Notation,
+    pub culprits: Culprits,
+}
+
+/// How much a table has of each operation. Each includes those before it, and takes longer to make.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Detail {
+    /// Its function, times, client, node, outcome and error.
+    Outcomes,
+    /// The keys that it accessed.
+    Accesses,
+    /// Its argument and its result.
+    Texts,
 }
 
 #[derive(Default)]
@@ -91,12 +105,12 @@ pub(super) struct Client {
 #[derive(Default)]
 pub(super) struct Interner {
     pub all: Vec<String>,
-    indices: HashMap<String, usize>,
+    indices: FxHashMap<String, usize>,
 }
 
 impl Table {
     /// Tabulates the `chosen` ones of `all` operations, in their order.
-    pub fn new(chosen: &[&dyn Entry], all: &[&dyn Entry], context: &Context) -> Table {
+    pub fn new(chosen: &[&dyn Entry], all: &[&dyn Entry], context: &Context, detail: Detail) -> Table {
         let Context { names, notation, .. } = context;
         let reasons = Reasons::of(all);
         let mut table = Table {
@@ -105,21 +119,18 @@ impl Table {
         };
         let mut nodes = Interner::default();
         table.texts.index("");
+        table.rows.reserve_exact(chosen.len());
+        let mut functions = FxHashMap::<&str, usize>::default();
         for &op in chosen {
             let facts = op.facts();
-            // The text of a transaction holds several values.
-            let [argument, result] = op
-                .texts(&op.excerpts(VALUE_CHARS))
-                .map(|text| table.texts.index(&head(&text, 3 * VALUE_CHARS)));
+            let [argument, result] = if detail == Detail::Texts { table.add_texts(op) } else { [0, 0] };
             let start = table.accesses.len();
-            for access in op.accesses() {
-                table.accesses.push(TableAccess {
-                    key: table.keys.index(&tail(&access.key, NAME_CHARS)),
-                    kind: access.kind,
-                    value: table.texts.index(&tail(&access.value, VALUE_CHARS)),
-                    size: access.size,
-                });
+            if detail >= Detail::Accesses {
+                table.add_accesses(op);
             }
+            let function = functions.entry(facts.function);
+            let function =
+                *function.or_insert_with(|| table.functions.index(&head(facts.function, VALUE_CHARS)));
             let id = ClientId(facts.client);
             if let Some(client) = notation.client_name(id) {
                 table.clients.entry(facts.client).or_insert_with(|| Client {
@@ -134,17 +145,34 @@ impl Table {
                 status: facts.status,
                 invoked_ns: notation.written_ns(facts.invoked_ns),
                 returned_ns: facts.returned_ns.map(|time_ns| notation.written_ns(time_ns)),
-                function: table.functions.index(&head(facts.function, VALUE_CHARS)),
+                function,
                 node: nodes.index(facts.node.unwrap_or_default()),
                 argument,
                 result,
-                error: table.texts.index(&error_excerpt(op.error().unwrap_or_default(), NAME_CHARS)),
+                error: op.error().map_or(0, |error| table.texts.index(&error_excerpt(error, NAME_CHARS))),
                 reason: reasons.get(op).map(|reason| table.reasons.index(reason)),
                 accesses: start..table.accesses.len(),
             });
         }
         table.nodes = nodes.all.iter().map(|field| Node::new(field, names)).collect();
         table
+    }
+
+    /// Returns the indices of an operation's argument and result.
+    fn add_texts(&mut self, op: &dyn Entry) -> [usize; 2] {
+        // The text of a transaction holds several values.
+        op.texts(&op.excerpts(VALUE_CHARS)).map(|text| self.texts.index(&head(&text, 3 * VALUE_CHARS)))
+    }
+
+    fn add_accesses(&mut self, op: &dyn Entry) {
+        for access in op.accesses() {
+            self.accesses.push(TableAccess {
+                key: self.keys.index(&tail(&access.key, NAME_CHARS)),
+                kind: access.kind,
+                value: self.texts.index(&tail(&access.value, VALUE_CHARS)),
+                size: access.size,
+            });
+        }
     }
 }
 

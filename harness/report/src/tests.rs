@@ -125,6 +125,7 @@ fn concluded(summary: Summary, operations: Vec<Operation>, events: Vec<Event>) -
         events,
         metrics: run_metrics,
         report,
+        culprits: Default::default(),
         saved_files: vec![],
         packets: None,
     }

@@ -11,11 +11,12 @@ use ordeal_plan::{NodeNames, seconds};
 use ordeal_results::artifacts::fault_log::LoggedKinds;
 use ordeal_results::artifacts::withheld::Withheld;
 use ordeal_results::artifacts::{
-    Availability, Coverage, Diagnosis, Event, FaultSpan, Metric, Operations, Recurrence, RunResult,
+    Availability, Coverage, Diagnosis, Event, FaultSpan, Latency, Metric, Operations, Recurrence, RunResult,
     Unavailability, Warning, named_events,
 };
 use ordeal_results::verdict::full_stop;
 
+use super::bands::Band;
 use super::repeat;
 use super::scope::{self, NEXT, Row};
 
@@ -59,11 +60,7 @@ pub fn brief(result: &RunResult) -> String {
         let noun = if stalls.count == 1 { "stall" } else { "stalls" };
         kinds_text = format!("{} {noun}{others}", stalls.count);
     }
-    let (p50, p99) = (summary.latency_ms.p50, summary.latency_ms.p99);
-    let operations = format!(
-        "{completed} completed, {failed} failed, {unknown} unknown; p50 {p50:.1} ms, p99 {p99:.1} ms"
-    );
-    let mut rows = vec![Row::new("operations", operations), Row::new("faults", kinds_text)];
+    let mut rows = vec![Row::new("operations", operations(&run)), Row::new("faults", kinds_text)];
     rows.extend(scope::outage(&run));
     rows.extend(scope::excused(&run));
     let essential = |(label, value)| Row::new(label, value);
@@ -124,7 +121,7 @@ pub fn brief(result: &RunResult) -> String {
     let space = space - leads.len();
     if notes.len() > space {
         let hidden = notes.split_off(space - 1).len();
-        notes.push(row("", &format!("and {hidden} more; see `ordeal show`")));
+        notes.push(row("", &format!("and {hidden} more; see `ordeal show -v`")));
     }
     // A warning ends with its evidence, so it gets the lines that are left.
     let reserved = if run.diagnosis.is_some() { DIAGNOSIS_ROWS_MIN.saturating_sub(leads.len()) } else { 0 };
@@ -151,6 +148,18 @@ pub fn brief(result: &RunResult) -> String {
     [lines, speed, location, notes, diagnosis, leads, verdict].concat().join("\n") + "\n"
 }
 
+/// Counts the operations, with their latency.
+pub(super) fn operations(run: &RunResult) -> String {
+    let Operations { completed, failed, unknown } = run.summary.operations;
+    let Latency { p50, p99, .. } = run.summary.latency_ms;
+    format!("{completed} completed, {failed} failed, {unknown} unknown; p50 {p50:.1} ms, p99 {p99:.1} ms")
+}
+
+/// Returns the rows that qualify a verdict: its assumptions, its weaknesses and the next steps.
+pub(super) fn context_rows(run: &RunResult) -> Vec<(&'static str, String)> {
+    [permitted(run), run.local_speed_rows(), weak_rows(run), promise_rows(run)].concat()
+}
+
 /// The rows of a diagnosis for the default summary, the most useful first.
 fn diagnosis_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
     let mut rows = vec![(
@@ -166,7 +175,7 @@ fn diagnosis_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
 }
 
 /// Returns the warnings, without those that have details and those that the diagnosis or a weakness states.
-fn warnings(run: &RunResult) -> impl Iterator<Item = &String> {
+pub(super) fn warnings(run: &RunResult) -> impl Iterator<Item = &String> {
     let stated = run.diagnosis.as_ref().and_then(|diagnosis| Some(format!("{}: ", diagnosis.kinds.first()?)));
     let is_weakness = |warning: &String| run.weaknesses().iter().any(|weakness| weakness.reason == *warning);
     let has_details =
@@ -225,14 +234,14 @@ fn permitted(run: &RunResult) -> Vec<(&'static str, String)> {
     run.workload.iter().flat_map(|record| record.rows()).chain(disk).chain(roles).collect()
 }
 
-fn wrap_row(label: &str, value: &str, lines_max: usize) -> Vec<String> {
+pub(super) fn wrap_row(label: &str, value: &str, lines_max: usize) -> Vec<String> {
     wrap(&format!("  {label:<12} {value}"), lines_max, VALUE_COLUMN)
 }
 
 /// Breaks text at spaces into at most `lines_max` lines, marking a cut with an ellipsis. Further lines are indented.
 ///
 /// `textwrap` has no limit on lines, and would leave a line almost empty before a long word.
-fn wrap(text: &str, lines_max: usize, indent: usize) -> Vec<String> {
+pub(super) fn wrap(text: &str, lines_max: usize, indent: usize) -> Vec<String> {
     let mut rest: Vec<char> =
         text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
     let mut lines = Vec::new();
@@ -265,8 +274,7 @@ fn full(run: &RunResult) -> String {
     let has_begun = !is_empty || summary.exit != Cause::SetUp.code();
     let mut text = if has_begun { numbers(run) } else { String::new() };
     let mut row = |label: &str, value: &str| _ = writeln!(text, "  {label:<12} {value}");
-    for (label, value) in [permitted(run), run.local_speed_rows(), weak_rows(run), promise_rows(run)].concat()
-    {
+    for (label, value) in context_rows(run) {
         row(label, &value);
     }
     if has_begun {
@@ -391,7 +399,7 @@ pub fn availability_by_kind(availability: &Availability, kinds: &LoggedKinds) ->
     lines
 }
 
-fn describe_faults(run: &RunResult) -> String {
+pub(super) fn describe_faults(run: &RunResult) -> String {
     let verified = run.verified_faults();
     let mut parts = Vec::new();
     for count in &run.summary.faults {
@@ -419,13 +427,14 @@ fn describe_faults(run: &RunResult) -> String {
 /// Formats the faults of a run, one per line.
 #[must_use]
 pub fn faults(spans: &[FaultSpan]) -> String {
-    spans.iter().fold(String::new(), |mut text, span| {
+    spans.iter().zip(Band::of_spans(spans)).fold(String::new(), |mut text, (span, band)| {
         let at = seconds(span.asked_ns() / 1_000_000);
         let until = match span.undone_ns() {
             Some(ns) => format!("undone {}", seconds(ns / 1_000_000)),
             None => "not undone".to_owned(),
         };
-        let _ = writeln!(text, "  {at:>10}  {} (verified: {}; {until})", span.name, span.proof());
+        let _ =
+            writeln!(text, "  {at:>10}  {} (verified: {}; {until}) [{}]", span.name, span.proof(), band.id());
         text
     })
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use ordeal_base::text::head;
 use ordeal_history::display::{AccessKind, Status, printable};
 use ordeal_history::formats::TimeStyle;
-use ordeal_history::{Certificate, History, Report};
+use ordeal_history::{Certificate, ClientId, History, Report};
 use ordeal_plan::NodeNames;
 use ordeal_results::artifacts::{IncidentKind, RunDir, named_incident};
 use serde::Serialize;
@@ -17,10 +17,12 @@ use super::entry::Entry;
 use super::lanes::NodeLane;
 use super::leaders::Leadership;
 use super::sample::Sample;
-use super::table::{Client, Context, Interner, Node, Table};
+use super::table::{Client, Context, Detail, Interner, Node, Table};
 
 /// The length limit of a value in a counterexample.
 const HIGHLIGHTED_CHARS: usize = 96;
+/// The culprits of one kind that a sample keeps. Further ones are sampled like any operation.
+const KEPT_CULPRITS_MAX: usize = 10_000;
 const MARKS_MAX: usize = 50;
 const MARK_CHARS: usize = 160;
 
@@ -75,10 +77,14 @@ impl<'a> TimelineData<'a> {
     pub fn json(&self) -> impl Serialize {
         let highlighted: HashSet<u64> =
             self.counterexamples.iter().flat_map(|each| &each.operations).copied().collect();
-        let kept = highlighted.iter().chain(&self.observed).copied().collect();
-        let Sample { entries, weights } = Sample::of(&self.entries, &kept, self.focus_ns());
-        let Context { bands, names, origins, notation } = &self.context;
-        let table = Table::new(&entries, &self.entries, &self.context);
+        let Context { bands, names, origins, notation, culprits } = &self.context;
+        let kept_culprits = culprits.by_kind().flat_map(|(_, ids)| ids.iter().take(KEPT_CULPRITS_MAX));
+        let kept = highlighted.iter().chain(&self.observed).chain(kept_culprits).copied().collect();
+        // The writes that stand for an initial value belong to a proof, but not to the history.
+        let mut recorded = self.entries.clone();
+        recorded.retain(|op| ClientId(op.facts().client) != ClientId::INITIAL);
+        let Sample { entries, weights } = Sample::of(&recorded, &kept, self.focus_ns());
+        let table = Table::new(&entries, &recorded, &self.context, Detail::Texts);
         let base = table.rows.first().map_or(0, |first| first.invoked_ns);
         let offset = |ns: u64| i128::from(ns) - i128::from(base);
         let lane_of = assign_lanes(&entries, self.workers);
@@ -89,7 +95,7 @@ impl<'a> TimelineData<'a> {
             table.rows.iter().map(|row| lanes.partition_point(|&it| it < lane_of[&row.client])).collect();
         let band = |(index, band): (usize, &Band)| {
             json!({
-                "index": index, "kind": band.kind, "name": band.label(), "color": band.color(), "isFault": band.is_fault,
+                "index": index, "id": band.id(), "kind": band.kind, "name": band.label(), "color": band.color(), "isFault": band.is_fault,
                 "from": offset(band.from_ns) as f64, "until": band.until_ns.map(|ns| offset(ns) as f64),
             })
         };
@@ -101,7 +107,7 @@ impl<'a> TimelineData<'a> {
         };
         Data {
             base: base.to_string(),
-            count: self.entries.len(),
+            count: recorded.len(),
             is_logical: table.is_logical,
             time_style: notation.time_style(),
             resolution_ns: notation.resolution_ns(),
@@ -110,6 +116,7 @@ impl<'a> TimelineData<'a> {
             lanes: lanes.len(),
             ops,
             accesses: AccessColumns::of(&table),
+            anomalies: culprits.by_kind().map(|(kind, ids)| (kind, positions(&table, ids))).collect(),
             functions: table.functions.all,
             keys: table.keys.all,
             texts: table.texts.all,
@@ -224,6 +231,7 @@ struct Data<'a> {
     lanes: usize,
     ops: Columns,
     accesses: AccessColumns,
+    anomalies: BTreeMap<&'a str, Vec<usize>>,
     functions: Vec<String>,
     keys: Vec<String>,
     texts: Vec<String>,
@@ -285,6 +293,11 @@ impl AccessColumns {
         }
         columns
     }
+}
+
+/// Returns the rows that have these ids.
+fn positions(table: &Table, ids: &BTreeSet<u64>) -> Vec<usize> {
+    (0..table.rows.len()).filter(|&position| ids.contains(&table.rows[position].id)).collect()
 }
 
 /// Returns the distance from `origin` to a number, or -1 for `None`.

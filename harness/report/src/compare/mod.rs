@@ -11,6 +11,7 @@ use ordeal_base::text::head;
 use ordeal_history::display::Status;
 use ordeal_results::artifacts::{LogLine, Operations, RunDir, RunOutcome};
 use ordeal_results::diagnosis::log_templates;
+use ordeal_results::verdict::Quantiles;
 use serde::Serialize;
 
 pub use self::side::Side;
@@ -139,9 +140,11 @@ fn latencies(entries: &[&dyn Entry]) -> BTreeMap<String, Latency> {
         by_function.entry(facts.function).or_default().push(facts.end_ns() - facts.invoked_ns);
     }
     let summarize = |(function, mut all): (&str, Vec<u64>)| {
-        all.sort_unstable();
-        let quantile = |percent: usize| all[all.len() * percent / 100] as f64 / 1e6;
-        (function.to_owned(), Latency { count: all.len(), p50_ms: quantile(50), p99_ms: quantile(99) })
+        let Quantiles { p50_ns, p99_ns, .. } = Quantiles::of(&mut all).unwrap_or_default();
+        (
+            function.to_owned(),
+            Latency { count: all.len(), p50_ms: p50_ns as f64 / 1e6, p99_ms: p99_ns as f64 / 1e6 },
+        )
     };
     by_function.into_iter().map(summarize).collect()
 }

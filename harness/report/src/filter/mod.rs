@@ -7,14 +7,13 @@ mod parse;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
 use ordeal_history::display::Status;
 
-use super::bands::Band;
+use super::bands::Overlaps;
 use super::entry::Entry;
-use super::table::{Context, Table, TableRow};
+use super::table::{Context, Detail, Table, TableRow};
 
 /// A parsed filter. The default one matches every operation.
 #[derive(Debug, Clone, Default)]
@@ -30,12 +29,11 @@ pub struct FilterError(String);
 
 /// The result of a filter.
 pub struct Selection {
-    pub ids: HashSet<u64>,
+    pub(crate) table: Table,
+    /// The positions of the operations that match, among those that the filter was given.
+    pub positions: Vec<usize>,
     /// If the filter searches values, the number of operations with one that was too long to be searched whole.
     pub shortened: usize,
-    /// The functions and the nodes that occur, for a user whose filter matched nothing.
-    pub functions: Vec<String>,
-    pub nodes: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -44,7 +42,7 @@ struct Term {
     conditions: Vec<Condition>,
 }
 
-/// The texts of `Text`, `Error` and `Fault` are in lower case, and match any part.
+/// The texts of `Text`, `Error`, `Fault` and `Anomaly` are in lower case, and match any part.
 #[derive(Debug, Clone)]
 enum Condition {
     /// A word without a field, whose meaning depends on the history.
@@ -57,6 +55,7 @@ enum Condition {
     Error(String),
     Reason(String),
     Fault(String),
+    Anomaly(String),
     /// The text as a name, and as numbers if it can be read so.
     Client {
         name: String,
@@ -73,18 +72,19 @@ type Test<'a> = Box<dyn Fn(&TableRow) -> bool + 'a>;
 impl Filter {
     /// Applies the filter to a history.
     pub fn select(&self, entries: &[&dyn Entry], context: &Context) -> Result<Selection, FilterError> {
-        let table = Table::new(entries, entries, context);
+        let detail = self.conditions().map(Condition::detail).max().unwrap_or(Detail::Outcomes);
+        let table = Table::new(entries, entries, context, detail);
         if self.has_plain_times && !table.is_logical {
             return Err(FilterError("a time needs its unit, as in 10s or 500ms".to_owned()));
         }
-        for condition in self.terms.iter().flat_map(|term| &term.conditions) {
+        for condition in self.conditions() {
             if let Condition::Client { name, numbers: None } = condition
                 && table.clients.is_empty()
             {
                 return Err(FilterError(format!("`client:{name}`: expected a client, such as c7")));
             }
         }
-        let mut rows = Vec::from_iter(&table.rows);
+        let mut positions = Vec::from_iter(0..table.rows.len());
         let mut searches_values = false;
         for term in &self.terms {
             let conditions =
@@ -92,22 +92,68 @@ impl Filter {
             searches_values |= conditions.iter().any(|condition| matches!(condition, Condition::Text(_)));
             let tests =
                 Vec::from_iter(conditions.into_iter().map(|condition| condition.test(&table, context)));
-            rows.retain(|row| tests.iter().any(|test| test(row)) != term.is_negated);
+            positions
+                .retain(|&position| tests.iter().any(|test| test(&table.rows[position])) != term.is_negated);
         }
         let is_shortened = |row: &&TableRow| {
             searches_values
                 && [row.argument, row.result].iter().any(|&text| table.texts.all[text].contains('…'))
         };
-        Ok(Selection {
-            ids: rows.iter().map(|row| row.id).collect(),
-            shortened: table.rows.iter().filter(is_shortened).count(),
-            functions: table.functions.all.clone(),
-            nodes: table.nodes.iter().map(|node| node.label.clone()).filter(|it| !it.is_empty()).collect(),
-        })
+        let shortened = table.rows.iter().filter(is_shortened).count();
+        Ok(Selection { table, positions, shortened })
+    }
+
+    /// Whether it names faults.
+    #[must_use]
+    pub fn has_faults(&self) -> bool {
+        self.conditions().any(|condition| matches!(condition, Condition::Fault(_)))
+    }
+
+    /// Whether it names anomalies, and so needs the culprits of a check in its context.
+    #[must_use]
+    pub fn has_anomalies(&self) -> bool {
+        self.conditions().any(|condition| matches!(condition, Condition::Anomaly(_)))
+    }
+
+    /// Whether it names places in a file, and so needs the origins in its context.
+    #[must_use]
+    pub fn has_indices(&self) -> bool {
+        self.conditions().any(|condition| matches!(condition, Condition::Index(_)))
+    }
+
+    fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.terms.iter().flat_map(|term| &term.conditions)
+    }
+}
+
+impl Selection {
+    /// Returns the ids of the operations that match.
+    pub fn ids(&self) -> impl Iterator<Item = u64> {
+        self.positions.iter().map(|&position| self.table.rows[position].id)
+    }
+
+    /// Returns the functions of the history, whether or not they match.
+    #[must_use]
+    pub fn functions(&self) -> &[String] {
+        &self.table.functions.all
+    }
+
+    /// Returns the nodes that the history names.
+    pub fn nodes(&self) -> impl Iterator<Item = &str> {
+        self.table.nodes.iter().map(|node| node.label.as_str()).filter(|label| !label.is_empty())
     }
 }
 
 impl Condition {
+    /// Returns how much it needs to know of each operation.
+    fn detail(&self) -> Detail {
+        match self {
+            Condition::Word(_) | Condition::Text(_) => Detail::Texts,
+            Condition::Key(_) => Detail::Accesses,
+            _ => Detail::Outcomes,
+        }
+    }
+
     /// Replaces a word by the first thing in the history that it names, or else by a search for it.
     fn resolve(&self, table: &Table) -> Condition {
         let Condition::Word(word) = self else { return self.clone() };
@@ -162,9 +208,14 @@ impl Condition {
                 Box::new(move |row| table.accesses[row.accesses.clone()].iter().any(|it| Some(it.key) == key))
             }
             Condition::Fault(part) => {
-                let is_named = |band: &&Band| band.is_fault && band.searched().contains(&part);
-                let faults = Vec::from_iter(context.bands.iter().filter(is_named));
-                Box::new(move |row| faults.iter().any(|band| band.overlaps(row.invoked_ns, row.returned_ns)))
+                let faults = Overlaps::new(context.bands.iter().filter(|band| band.is_named(&part)));
+                Box::new(move |row| faults.of(row.invoked_ns, row.returned_ns).next().is_some())
+            }
+            Condition::Anomaly(part) => {
+                let kinds =
+                    context.culprits.by_kind().filter(|(kind, _)| kind.to_lowercase().contains(&part));
+                let culprits = Vec::from_iter(kinds.map(|(_, ids)| ids));
+                Box::new(move |row| culprits.iter().any(|ids| ids.contains(&row.id)))
             }
             Condition::Client { name, numbers } => Box::new(move |row| {
                 let has_name = table.clients.get(&row.client).is_some_and(|client| client.name == name);

@@ -8,7 +8,7 @@ use ordeal_history::display::Status;
 use super::{Condition, Filter, FilterError, Term};
 
 const FIELDS: &str =
-    "f, outcome, node, key, client, time, latency, error, reason, fault, value, id and index";
+    "f, outcome, node, key, client, time, latency, error, reason, fault, anomaly, value, id and index";
 /// The units that the page's parser knows too.
 const UNITS: [&str; 8] = ["ns", "us", "µs", "ms", "s", "m", "min", "h"];
 /// The digits of the largest `u64`.
@@ -71,6 +71,8 @@ impl Filter {
             "reason" => Condition::Reason(text),
             "fault" if text == "any" && !is_quoted => Condition::Fault(String::new()),
             "fault" => Condition::Fault(text.to_lowercase()),
+            "anomaly" if text == "any" && !is_quoted => Condition::Anomaly(String::new()),
+            "anomaly" => Condition::Anomaly(text.to_lowercase()),
             "client" => Condition::Client { numbers: numbers("c"), name: text },
             "id" => Condition::Id(numbers("#").ok_or_else(|| expected("a number, such as 57 or 50..60"))?),
             "index" => {

@@ -1,13 +1,18 @@
 //! Tests of the filter's fields and of invalid filters.
 
+use ordeal_history::Verdict;
+use ordeal_history::check::{Analysis, Violation};
 use ordeal_history::display::Row;
+use ordeal_results::verdict::Culprits;
 
 use super::*;
+use crate::bands::Band;
+use crate::counts::Dimension;
 
 const MS: u64 = 1_000_000;
 
 /// The operation `id` begins at `id` seconds and takes `id + 1` milliseconds. The last one never completes.
-fn select(filter: &str) -> Result<String, FilterError> {
+fn apply(filter: &str) -> Result<(Selection, Context), FilterError> {
     let rows = [
         (2, "write", &["k1"][..], "\"Hello world\"", "", Status::Ok, Some("n1")),
         (66, "read", &["k2"], "", "\"c2-n2\"", Status::Ok, Some("n2")),
@@ -27,17 +32,52 @@ fn select(filter: &str) -> Result<String, FilterError> {
         node: node.map(str::to_owned),
     });
     let rows = Vec::from_iter(rows);
-    let band = Band {
+    let partition = |number, name: &str, from_ms, until_ms: u64| Band {
         kind: "partition".to_owned(),
-        name: "isolate n3".to_owned(),
-        from_ns: 900 * MS,
-        until_ns: Some(2_000 * MS),
+        number,
+        name: name.to_owned(),
+        from_ns: from_ms * MS,
+        until_ns: Some(until_ms * MS),
         is_fault: true,
     };
-    let context = Context { bands: vec![band], ..Context::default() };
+    let bands = vec![partition(1, "isolate n3", 900, 2_000), partition(2, "isolate n1", 1_500, 2_500)];
+    let mut analysis = Analysis::new(Verdict::Invalid, "");
+    analysis.violations.push(Violation::new("stale read", String::new(), vec![1, 0]));
+    analysis.permitted_culprits.insert("lost write", vec![3]);
+    let context = Context { bands, culprits: Culprits::of_analysis(&analysis), ..Context::default() };
     let entries = Vec::from_iter(rows.iter().map(|row| row as &dyn Entry));
-    let ids = filter.parse::<Filter>()?.select(&entries, &context)?.ids;
-    Ok((0..4).filter(|id| ids.contains(id)).map(|id| id.to_string()).collect())
+    Ok((filter.parse::<Filter>()?.select(&entries, &context)?, context))
+}
+
+fn select(filter: &str) -> Result<String, FilterError> {
+    Ok(apply(filter)?.0.ids().map(|id| id.to_string()).collect())
+}
+
+#[test]
+fn counts_have_a_row_for_each_combination_that_occurs() {
+    use Dimension::{Error, Fault, Node, Outcome};
+    for (filter, by, expected) in [
+        ("", &[Node][..], "n1 1/0/0 1, n2 1/1/0 2, - 0/0/1 -"),
+        ("node:n2", &[Outcome, Error], "ok - 1/0/0 2, fail timed out 0/1/0 3"),
+        // An operation counts under each of its faults.
+        ("", &[Fault], "partition#1 1/1/0 2, partition#2 0/1/0 3, - 1/0/1 1"),
+        ("fault:kill", &[Node], ""),
+    ] {
+        let (selection, context) = apply(filter).unwrap();
+        let mut rows = Vec::new();
+        for count in selection.counts(by, &context) {
+            let values = Vec::from_iter(count.values.iter().map(|value| value.as_deref().unwrap_or("-")));
+            let median = count.latency.map_or("-".to_owned(), |latency| (latency.p50_ns / MS).to_string());
+            rows.push(format!(
+                "{} {}/{}/{} {median}",
+                values.join(" "),
+                count.ok,
+                count.failed,
+                count.unknown
+            ));
+        }
+        assert_eq!(rows.join(", "), expected, "{filter}");
+    }
 }
 
 #[test]
@@ -64,6 +104,12 @@ fn each_field_selects_its_operations() {
         ("fault:\"isolate n3\"", "12"),
         ("-fault:any", "03"),
         ("fault:kill", ""),
+        ("fault:partition#2", "2"),
+        ("fault:Partition#1 -fault:partition#2", "1"),
+        ("fault:partition#3", ""),
+        ("anomaly:any", "13"),
+        ("anomaly:stale", "1"),
+        ("anomaly:\"lost write\"", "3"),
         ("value:hello", "0"),
         // A word is the thing that it names, and otherwise text.
         ("cas", "2"),

@@ -9,7 +9,7 @@ use ordeal_history::{Counts, Report, Verdict};
 use ordeal_plan::seconds;
 use ordeal_results::artifacts::RunVerdict;
 use ordeal_results::verdict;
-use ordeal_results::verdict::{full_stop, run_verdict};
+use ordeal_results::verdict::{Culprits, full_stop, run_verdict};
 
 use super::Heading;
 use super::sections::{drawings, guarantees, key_value_timeline};
@@ -26,11 +26,14 @@ use crate::warnings::Warnings;
 /// Returns the report of a history file of any model, with the place of each operation in the file.
 pub fn file_page(name: &str, pipeline: &Pipeline, checked: &Checked) -> anyhow::Result<String> {
     let origins = Origins::read(pipeline, u64::MAX)?;
+    let culprits = Culprits::of_checked(checked, pipeline.final_from_ns);
     if let Some(report) = &checked.report {
-        return Ok(key_value_page(name, checked, report, origins));
+        let context =
+            Context { culprits, ..file_context(&checked.faults, origins, &checked.history.notation) };
+        return Ok(key_value_page(name, checked, report, context));
     }
     let file = FileListing::read(pipeline, &checked.analysis.counterexample)?;
-    let context = file_context(&file.faults, origins, &file.notation);
+    let context = Context { culprits, ..file_context(&file.faults, origins, &file.notation) };
     Ok(model_page(name, &checked.analysis, file.operations.entries(), context))
 }
 
@@ -64,8 +67,8 @@ fn count_outcomes(rows: &[Row]) -> Counts {
 }
 
 /// Returns the page of a file that was checked for linearizability key by key.
-fn key_value_page(name: &str, checked: &Checked, report: &Report, origins: Origins) -> String {
-    let Checked { analysis, history, faults, .. } = checked;
+fn key_value_page(name: &str, checked: &Checked, report: &Report, context: Context) -> String {
+    let Checked { analysis, history, .. } = checked;
     let verdict = run_verdict(report.verdict, report.counts.known());
     let (anomalies, _) = verdict::workload::ranked(report, history, &[], None);
     let sentence = match (verdict, anomalies.first()) {
@@ -74,7 +77,6 @@ fn key_value_page(name: &str, checked: &Checked, report: &Report, origins: Origi
         _ => full_stop(&analysis.sentence),
     };
     let summary = file_summary(name, report.counts, report.elapsed_ms);
-    let context = file_context(faults, origins, &history.notation);
     let timeline_data = TimelineData { context, ..key_value_timeline(history, report, &anomalies) };
     let guarantees = guarantees(history, report, &anomalies, report.anomalies.len());
     let explorer = Explorer {

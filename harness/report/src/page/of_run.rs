@@ -8,8 +8,10 @@ use ordeal_history::display::Row;
 use ordeal_history::models::ModelKind;
 use ordeal_output::exit::Cause;
 use ordeal_results::artifacts::{
-    AnomalyRecord, Coverage, Diagnosis, FaultSpan, RunResult, RunVerdict, named_events, spans,
+    AnomalyRecord, Coverage, Diagnosis, FaultSpan, RunResult, RunVerdict, named_diagnosis, named_events,
+    spans,
 };
+use ordeal_results::diagnosis::of_further_anomalies;
 use ordeal_results::verdict;
 use ordeal_results::verdict::histories::RunHistory;
 use ordeal_results::verdict::{Concluded, histories};
@@ -25,7 +27,7 @@ use crate::listing::entries;
 use crate::messages::Messages;
 use crate::timeline::{Mark, TimelineData};
 use crate::warnings::Warnings;
-use crate::{assertions, availability, lanes, logs, messages, run, stopped};
+use crate::{assertions, availability, cause, lanes, logs, messages, run, stopped};
 
 /// Returns the report of a run. Coverage and consistency models are read from the run's directory.
 #[must_use]
@@ -62,21 +64,28 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
 
     // What went wrong.
     let mut explorer = Explorer { warnings: Warnings::of_run(&result, filter), ..Explorer::default() };
-    let diagnosis = filtered_diagnosis(&result, filter);
-    let cause = diagnosis.as_ref().map(|diagnosis| CausePane::new(diagnosis, &logs::nodes(dir, &names)));
+    let mut diagnoses = Vec::from_iter(result.diagnosis.clone());
+    if !diagnoses.is_empty() {
+        diagnoses.extend(drawn.further_diagnoses(of).iter().map(|further| named_diagnosis(&names, further)));
+    }
+    for rare in diagnoses.iter_mut().flat_map(|diagnosis| &mut diagnosis.rare_lines) {
+        rare.line.text = filter(std::mem::take(&mut rare.line.text));
+    }
+    let logged_nodes = logs::nodes(dir, &names);
+    let causes = Vec::from_iter(diagnoses.iter().map(|diagnosis| CausePane::new(diagnosis, &logged_nodes)));
     explorer.cause = html! {
         @if let Some(coverage) = coverage { (assertions::failures(coverage)) }
-        @if let Some(cause) = &cause { (cause.section()) }
+        (cause::section(&causes))
     };
 
     // The logs.
-    explorer.log_data = logs::data(dir, &names, cause.as_ref(), filter);
+    explorer.log_data = logs::data(dir, &names, &causes, filter);
     if is_routed {
         sections.push(messages::logs(dir, summary.settings.nodes));
     }
 
     // The views of the history. Of too many file calls or messages, they keep those nearest to the failure.
-    let lanes_focus_ns = match &diagnosis {
+    let lanes_focus_ns = match diagnoses.first() {
         Some(diagnosis) => diagnosis.until_ns,
         None => 0,
     };
@@ -87,12 +96,13 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let clients = summary.settings.clients;
     let mut data = drawn.timeline(of, &summary.anomalies);
     data.anomalies_count = summary.anomalies_count;
-    data.observed = observed(&result);
+    data.observed = observed(&diagnoses);
     data.leaders = Leadership::of_run(dir, &named_events);
     data.nodes = lanes::of_run(dir, &names, &of.events, &mut data.leaders, lanes_focus_ns);
     data.marks = Mark::of_run(dir, &names);
     data.context.bands = bands(&spans, coverage.as_ref());
     data.context.names = names.clone();
+    data.context.culprits = of.culprits.clone();
     data.workers = Some(if is_routed { clients.max(summary.settings.nodes) } else { clients });
     explorer.messages = Messages::of_run(dir, &names, messages_focus_ns, around_ns);
 
@@ -100,7 +110,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let faults = html! {
         (run::faults(&spans, &named_events))
         @if let Some(availability) = &summary.availability {
-            (availability::section(availability, &spans, dir, speed_factor(&result)))
+            (availability::section(availability, &spans, dir, summary.settings.shards, speed_factor(&result)))
         }
     };
     explorer.details = html! {
@@ -154,7 +164,7 @@ impl DrawnHistory {
         }
 
         // Read any other from its file, since `of.history` may have only times and outcomes.
-        let mut cited = observed(result);
+        let mut cited = observed(result.diagnosis.as_slice());
         if let Some(anomaly) = result.summary.anomalies.first() {
             cited.extend(&anomaly.operations);
         }
@@ -165,6 +175,14 @@ impl DrawnHistory {
     /// an empty history.
     fn has_key_verdicts(&self, of: &Concluded) -> bool {
         self.rows.is_none() && (!of.report.keys.is_empty() || of.history.operations.is_empty())
+    }
+
+    /// Diagnoses each anomaly after the first.
+    fn further_diagnoses(&self, of: &Concluded) -> Vec<Diagnosis> {
+        match &self.rows {
+            Some(rows) => of_further_anomalies(&of.result, &verdict::workload::outline(rows)),
+            None => of_further_anomalies(&of.result, &of.history),
+        }
     }
 
     /// Returns the operations and the counterexamples of the timeline.
@@ -182,8 +200,8 @@ impl DrawnHistory {
 }
 
 /// Returns the ids of the operations that the Cause names.
-fn observed(result: &RunResult) -> Vec<u64> {
-    let observations = result.diagnosis.iter().flat_map(|diagnosis| &diagnosis.observations);
+fn observed(diagnoses: &[Diagnosis]) -> Vec<u64> {
+    let observations = diagnoses.iter().flat_map(|diagnosis| &diagnosis.observations);
     observations.map(|observation| observation.operation).collect()
 }
 
@@ -192,18 +210,9 @@ fn is_key_value(history: &RunHistory) -> bool {
     history.record.key_value && history.model.as_ref().is_some_and(ModelKind::is_key_value)
 }
 
-/// Returns the run's diagnosis, with its rare log lines rewritten by `filter`.
-fn filtered_diagnosis(result: &RunResult, filter: &dyn Fn(String) -> String) -> Option<Diagnosis> {
-    let mut diagnosis = result.diagnosis.clone()?;
-    for rare in &mut diagnosis.rare_lines {
-        rare.line.text = filter(std::mem::take(&mut rare.line.text));
-    }
-    Some(diagnosis)
-}
-
 /// Returns the intervals that the timeline marks: the faults, followed by the episodes in the run's coverage.
 fn bands(spans: &[FaultSpan], coverage: Option<&Coverage>) -> Vec<Band> {
-    let mut bands: Vec<Band> = spans.iter().map(Band::of_span).collect();
+    let mut bands = Band::of_spans(spans);
     if let Some(coverage) = coverage {
         bands.extend(Band::of_episodes(coverage));
     }

@@ -89,7 +89,7 @@ pub(super) fn guarantees(
     let sentences: Vec<String> = anomalies.iter().map(|anomaly| anomaly.sentence.clone()).collect();
     html! {
         h2 { "Consistency guarantees" }
-        (markup::table(&["guarantee", "verdict", "example"], rows))
+        (markup::wide_table(&["guarantee", "verdict", "example"], rows))
         // The first line of the description would repeat the table.
         @for line in describe_guarantees(&guarantees, &history.notation).iter().skip(1) {
             (markup::note(&full_stop(line)))
@@ -97,7 +97,7 @@ pub(super) fn guarantees(
         @if let Some(worst) = &guarantees.staleness.worst {
             (markup::note(&format!("The stalest read: {worst}.")))
         }
-        (markup::foldable("All anomalies", count, &markup::items(&sentences, count)))
+        (markup::foldable("Reported anomalies", count, &markup::items(&sentences, count)))
     }
 }
 

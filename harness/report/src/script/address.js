@@ -52,6 +52,7 @@ const FORMATS = {
   only: FLAG,
   detached: FLAG,
   by: TEXT,
+  count: NAMES,
   sort: TEXT,
   page: ordinal(() => Infinity),
   values: TEXT,
@@ -75,9 +76,9 @@ let timer;
  */
 export function go(changes) {
   write();
-  const before = addressOf(view);
+  const before = currentAddress();
   update(changes);
-  if (addressOf(view) !== before) history.pushState(null, "", addressOf(view));
+  if (currentAddress() !== before) history.pushState(null, "", currentAddress());
 }
 
 /** @param {Readonly<View>} wanted */
@@ -111,9 +112,14 @@ function read() {
   return { ...wanted, pane: wanted.pane || impliedPane(wanted) };
 }
 
+/** While a filter is half typed, the page shows what the last valid one selects, and so must a link to it. */
+function currentAddress() {
+  return addressOf({ ...view, where: state.query });
+}
+
 function write() {
   clearTimeout(timer);
-  const address = addressOf(view);
+  const address = currentAddress();
   if (address !== (location.hash || "#")) history.replaceState(null, "", address);
 }
 
@@ -126,7 +132,8 @@ function writeSoon() {
  * Returns the pane of an address that names none: the one whose option it sets.
  * @param {Readonly<View>} wanted
  */
-function impliedPane({ by, sort, values }) {
+function impliedPane({ by, count, sort, values }) {
+  if (count) return "counts";
   if (sort) return "operations";
   if (values) return "values";
   return by ? "plots" : "";

@@ -132,14 +132,17 @@ export class Chart {
       const bands = state.history.data.bands.filter((band) => band.kind === kind);
       const fill = color(bands[0].color);
       this.text(kind, LEFT - 8, y + ROW / 2, { align: "right", room: LEFT - 12 });
-      for (const band of bands) {
-        if (band.from > this.until || (band.until ?? Infinity) < this.from) continue;
+      const shown = bands.filter((band) => band.from <= this.until && (band.until ?? Infinity) >= this.from);
+      shown.sort((one, other) => one.from - other.from);
+      shown.forEach((band, place) => {
         const left = this.x(band.from);
-        const width = this.x(band.until ?? Infinity) - left;
-        this.box(left, y, width, ROW, color("card"));
-        this.box(left, y + 1, Math.max(1.5, width - 1), ROW - 2, fill, 0.42);
-        if (width > 44) this.text(band.name, left + 4, y + ROW / 2, { fill: "fg", room: width - 8 });
-      }
+        const right = this.x(band.until ?? Infinity);
+        this.box(left, y, right - left, ROW, color("card"));
+        this.box(left, y + 1, Math.max(1.5, right - left - 1), ROW - 2, fill, 0.42);
+        // The next one may begin inside it, and is drawn over it.
+        const room = Math.min(right, this.x(shown[place + 1]?.from ?? Infinity)) - left - 8;
+        if (room > 36) this.text(band.name, left + 4, y + ROW / 2, { fill: "fg", room });
+      });
     });
   }
 

@@ -70,12 +70,12 @@ function draw() {
   const shown = all.slice(0, view.reasons ? ROWS_MAX : FIRST_ROWS);
   const rows = shown.map(row);
   const count = grouped(all.reduce((sum, group) => sum + total(group), 0));
-  const summary = all.length === 0 ? "None of the selected operations had an error." : `${count} operations did not succeed.`;
+  const summary = all.length === 0 ? "None of the selected operations had an error." : `${count} ${count === "1" ? "operation" : "operations"} did not succeed.`;
   byId("errors").hidden = state.history.data.reasons.length === 0;
   byId("error-status").textContent = all.length > 0 && state.history.isSample ? `About ${summary}` : summary;
   refill(byId("error-rows"), ...rows);
   rows.forEach((each, index) => drawStrip(/** @type {HTMLElement} */ (each.lastChild), shown[index], index === rows.length - 1));
-  const more = `${all.length - shown.length} more reasons`;
+  const more = `${all.length - shown.length} more ${all.length - shown.length === 1 ? "reason" : "reasons"}`;
   if (shown.length === all.length) return;
   byId("error-rows").append(view.reasons ? element("p", "dim", `… and ${more}.`) : button(`show ${more}`, () => update({ reasons: true })));
 }

@@ -42,6 +42,8 @@ function showExamples() {
     ["time", [state.history.interval(length / 4, length / 2)]],
     ["latency", [`>${slow.replace(/-| steps?| /g, "")}`]],
     ["fault", ["any", ...new Set(state.history.faults.map((band) => quoted(band.kind)))]],
+    ["fault", state.history.faults.slice(0, 1).map((band) => quoted(band.id))],
+    ["anomaly", Object.keys(data.anomalies).map(quoted)],
     ["error", ["time"]],
     ["reason", data.reasons.slice(0, 1).map(quoted)],
     ["value", [quoted(data.texts[data.accesses.value[0]] || "text")]],

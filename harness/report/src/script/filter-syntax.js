@@ -7,7 +7,7 @@
  */
 /** @typedef {{ source: string, field: string, isNegated: boolean, conditions: Condition[] }} Term */
 
-const FIELDS = "f, outcome, node, key, client, time, latency, error, reason, fault, value, id and index";
+const FIELDS = "f, outcome, node, key, client, time, latency, error, reason, fault, anomaly, value, id and index";
 const BILLION = 1_000_000_000n;
 const UNITS = new Map([
   ["ns", 1n], ["us", 1_000n], ["µs", 1_000n], ["ms", 1_000_000n],
@@ -81,7 +81,7 @@ function condition(field, { text, isQuoted }) {
       return { field, text };
     case "value": case "error":
       return { field, text: text.toLowerCase() };
-    case "fault":
+    case "fault": case "anomaly":
       return { field, text: text === "any" && !isQuoted ? "" : text.toLowerCase() };
     case "outcome":
       if (!OUTCOME_WORDS.has(text)) throw new FilterError(`outcome:${text}: expected ok, fail or unknown`);

@@ -4,7 +4,7 @@ import { firstWhere } from "./dom.js";
 import { FilterError, OUTCOME_WORDS, integer, parse } from "./filter-syntax.js";
 
 /** @import { Condition, Term } from "./filter-syntax.js" */
-/** @import { History } from "./history.js" */
+/** @import { Band, History } from "./history.js" */
 /**
  * @typedef {object} Selection
  * @property {Term[]} terms
@@ -53,6 +53,26 @@ export function select(history, query) {
     times: time && bounds(history, time),
     key: key ? history.data.keys.indexOf(key.text) : -1,
     searchesValues: conditions.some((each) => each.field === "value"),
+  };
+}
+
+/**
+ * Returns a function that gives the positions in `faults` of those that lasted into the time of an operation.
+ * @param {History} history
+ * @param {Band[]} faults In the order in which they began.
+ * @returns {(op: number) => number[]}
+ */
+export function overlaps({ ops, at, end }, faults) {
+  /** @type {number[]} For each fault, the latest end among those up to it. */
+  const ends = [];
+  for (const band of faults) ends.push(Math.max(ends.at(-1) ?? -Infinity, band.until ?? Infinity));
+  return (op) => {
+    const until = ops.took[op] < 0 ? Infinity : end[op];
+    const found = [];
+    for (let place = firstWhere(ends.length, (each) => ends[each] >= at[op]); faults[place]?.from <= until; place++) {
+      if ((faults[place].until ?? Infinity) >= at[op]) found.push(place);
+    }
+    return found;
   };
 }
 
@@ -118,12 +138,14 @@ function test(history, condition) {
       };
     }
     case "fault": {
-      const faults = history.faults.filter((band) => `${band.kind} ${band.name}`.toLowerCase().includes(text));
-      faults.sort((one, other) => one.from - other.from);
-      // The latest end among the first so many faults.
-      const ends = [-Infinity];
-      for (const band of faults) ends.push(Math.max(ends[ends.length - 1], band.until ?? Infinity));
-      return (op) => ends[firstWhere(faults.length, (index) => faults[index].from > until(op))] >= at[op];
+      /** @param {Band} band */
+      const isNamed = (band) => `${band.kind} ${band.name}`.toLowerCase().includes(text) || band.id.toLowerCase() === text;
+      const overlapping = overlaps(history, history.faults.filter(isNamed).sort((one, other) => one.from - other.from));
+      return (op) => overlapping(op).length > 0;
+    }
+    case "anomaly": {
+      const culprits = new Set(Object.entries(data.anomalies).flatMap(([kind, all]) => (kind.toLowerCase().includes(text) ? all : [])));
+      return (op) => culprits.has(op);
     }
     default: {
       const texts = lowerTexts.get(history) ?? data.texts.map((each) => each.toLowerCase());

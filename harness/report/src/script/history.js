@@ -29,7 +29,11 @@
  *   | { shape: "date", separator: string, zone: "local" | "utc" | "offset", offsetSeconds: number, decimals: number }} TimeStyle
  */
 /** @typedef {{ key: number[], kind: number[], value: number[], size: number[] }} Accesses */
-/** @typedef {{ index: number, kind: string, name: string, color: string, isFault: boolean, from: number, until: number | null }} Band */
+/**
+ * A fault or an episode. A filter selects it alone by its `id`, such as `partition#2`.
+ * @typedef {{ index: number, id: string, kind: string, name: string, color: string, isFault: boolean, from: number,
+ *   until: number | null }} Band
+ */
 /**
  * @typedef {object} Data
  * @property {string} base The time of the first invocation.
@@ -42,6 +46,7 @@
  * @property {string[]} files
  * @property {Columns} ops
  * @property {Accesses} accesses
+ * @property {Record<string, number[]>} anomalies The operations that show an anomaly, by its kind.
  * @property {string[]} functions
  * @property {string[]} keys
  * @property {string[]} texts

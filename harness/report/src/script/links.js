@@ -4,6 +4,7 @@ import { addressOf, go } from "./address.js";
 import { log } from "./log.js";
 import { viewOfEntry } from "./moves.js";
 import { showTimeline } from "./panes.js";
+import { causes } from "./proof.js";
 import { fitted } from "./range.js";
 import { DEFAULTS, state } from "./state.js";
 
@@ -40,10 +41,15 @@ function number(text) {
 }
 
 const { history } = state;
+causes.forEach((columns, anomaly) => {
+  for (const link of columns.flatMap((column) => [...column.querySelectorAll("a")])) {
+    const { entry, at, op, node } = link.dataset;
+    const line = log.cited[anomaly]?.[Number(entry)];
+    lead(link, viewOfEntry({ anomaly, line, ns: number(at), id: number(op), node }), revealLogs);
+  }
+});
 for (const link of document.querySelectorAll("a")) {
-  const { entry, at, op, node, band } = link.dataset;
-  if (entry !== undefined) lead(link, viewOfEntry({ line: log.cited[Number(entry)], ns: number(at), id: number(op), node }), revealLogs);
-  const fault = history.data.bands.find(({ index }) => String(index) === band);
+  const fault = history.data.bands.find(({ index }) => String(index) === link.dataset.band);
   if (!fault) continue;
   const until = fault.until ?? history.length;
   const space = Math.max((until - fault.from) / 2, AROUND_FAULT);

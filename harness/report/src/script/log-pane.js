@@ -133,7 +133,7 @@ function row(entry) {
   const made = element("div", "", `${time.padStart(9)}  `, name, `  ${data.text[entry]}`);
   made.classList.toggle("own", source === 0);
   made.classList.toggle("outside", ns !== undefined && history.total > 0 && !contains(history, range, ns - history.base));
-  made.classList.toggle("rare", log.cited.includes(entry));
+  made.classList.toggle("rare", log.cited[view.anomaly]?.includes(entry) ?? false);
   made.classList.toggle("match", isMatch[entry] === 1);
   made.classList.toggle("chosen", entry === view.line);
   made.addEventListener("click", () => getSelection()?.isCollapsed && showLine(entry, topLine()));
@@ -178,7 +178,7 @@ follow.addEventListener("change", () => update({ detached: !follow.checked, top:
 
 on(["logs", "search", "only"], filter);
 on(["logs", "search", "only", "detached"], drawControls);
-on(["logs", "search", "only", "detached", "line", "top", "range", "focus"], draw);
+on(["logs", "search", "only", "detached", "line", "top", "range", "focus", "anomaly"], draw);
 new ResizeObserver(draw).observe(frame);
 pane.hidden = false;
 filter();

@@ -11,7 +11,7 @@ import { embedded, firstWhere } from "./dom.js";
  * @property {number[]} at
  * @property {string[]} text
  * @property {boolean} isCut
- * @property {(number | null)[]} cited
+ * @property {(number | null)[][]} cited
  * @property {number} start
  */
 
@@ -31,8 +31,8 @@ class Log {
     for (let line = 0; line < this.count; line++) {
       this.positions[line] = (line > 0 ? this.positions[line - 1] + 1 : 0) + data.gap[line];
     }
-    /** The line of each entry of the Cause. */
-    this.cited = data.cited.map((position) => (position === null ? undefined : this.lineFrom(position)));
+    /** The line of each entry of each anomaly's cause. */
+    this.cited = data.cited.map((all) => all.map((position) => (position === null ? undefined : this.lineFrom(position))));
   }
 
   /**

@@ -68,7 +68,9 @@ export function showAnomaly(place) {
   if (count === 0) return;
   const anomaly = (place + count) % count;
   const range = ofOperations(history, history.pinned(anomaly));
-  update({ anomaly, plain: false, op: undefined, at: undefined, lane: undefined, ...zoom(range) });
+  // The node and the line that were chosen in the logs belong to the previous anomaly.
+  const logs = anomaly === view.anomaly ? {} : { logs: undefined, line: undefined };
+  update({ anomaly, plain: false, op: undefined, at: undefined, lane: undefined, ...logs, ...zoom(range) });
 }
 
 /**
@@ -98,17 +100,17 @@ export function showLine(line, top) {
 /**
  * Returns the view of an entry of the Cause: its operation, its moment, and its line in the log of its node. Nothing that
  * could hide those is kept.
- * @param {{ line?: number, ns?: number, id?: number, node?: string }} entry Its time counts from the start of the run.
+ * @param {{ anomaly: number, line?: number, ns?: number, id?: number, node?: string }} entry Its time counts from the start of the run.
  * @returns {Partial<View>}
  */
-export function viewOfEntry({ line, ns, id, node }) {
+export function viewOfEntry({ anomaly, line, ns, id, node }) {
   const { history } = state;
   const op = id === undefined ? -1 : history.id.indexOf(id);
   const at = ns === undefined ? undefined : ns - history.base;
   const source = op >= 0 ? history.node(op) : (node ?? "");
   /** @type {Partial<View>} */
   const wanted = {
-    where: "", op: op >= 0 ? id : undefined, anomaly: 0, plain: false, at, zoom: undefined, lane: undefined,
+    where: "", op: op >= 0 ? id : undefined, anomaly, plain: false, at, zoom: undefined, lane: undefined,
     line, top: undefined, search: "", only: false, detached: false, shift: undefined, enlarged: false,
     logs: log.names.includes(source) ? [log.names[0], source] : undefined,
     pane: log.count > 0 ? "log-pane" : view.pane,

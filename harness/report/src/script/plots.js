@@ -1,9 +1,9 @@
-// Plots the latency and the throughput of the selected operations, below the faults, and tabulates each series.
+// Plots the latency and the throughput of the selected operations, below the faults.
 
 import { Chart, LEFT, bandKinds, bandsHeight, filteredTimes } from "./chart.js";
 import { button, byId, color, element, grouped, refill, toggle } from "./dom.js";
 import { quoted } from "./filter-syntax.js";
-import { OUTCOMES, roundUp } from "./history.js";
+import { roundUp } from "./history.js";
 import { showMoment, toggleTerm } from "./moves.js";
 import { SPLITS, seriesOf } from "./series.js";
 import { on, state, update, view } from "./state.js";
@@ -45,6 +45,8 @@ function draw() {
   const hasSeveral = { f: history.data.functions.length > 1, node: history.data.nodes.length > 1 };
   const splits = [...SPLITS].filter(([field]) => field === split || hasSeveral[field] !== false);
   refill(byId("splits"), ...splits.map(([field, name]) => toggle(`by ${name}`, field === split, () => update({ by: field }))));
+  const plotted = seriesOf(history, selection, split, filteredTimes());
+  drawLegend(plotted.series, split);
   const kinds = bandKinds();
   const top = 6 + (history.culprits.length + history.data.marks.length > 0 ? 16 : 0);
   const latencyTop = top + bandsHeight(kinds) + TITLE - 10;
@@ -55,7 +57,6 @@ function draw() {
   const rateTop = latencyTop + latencyHeight + TITLE;
   const bottom = latencyTop + TITLE + height;
   const chart = new Chart(canvas, bottom + AXIS, filteredTimes());
-  const plotted = seriesOf(history, selection, split, filteredTimes());
   drawn = { chart, plotted, split };
   chart.shadeFaults(latencyTop, latencyTop + latencyHeight);
   chart.shadeFaults(rateTop, bottom);
@@ -65,7 +66,6 @@ function draw() {
   drawRates(chart, plotted, rateTop, bottom - rateTop);
   chart.failures(top, bottom);
   canvas.setAttribute("aria-description", history.data.marks.map((mark) => mark.text).join("; "));
-  tabulate(plotted.series, split);
   showZoom();
 }
 
@@ -150,16 +150,14 @@ function centers(chart, count) {
 }
 
 /** @type {(series: Series[], split: string) => void} */
-function tabulate(series, split) {
-  const header = [SPLITS.get(split) ?? "", ...OUTCOMES, "median", "p95", "p99", "slowest"];
-  const rows = series.map((each) => {
+function drawLegend(series, split) {
+  const entries = series.map((each) => {
     const swatch = element("i", "tint");
     swatch.style.background = `var(--${each.color})`;
     const name = each.value === "" ? each.name : button(each.name, () => toggleTerm(split, quoted(each.value)), "link");
-    const figures = [...each.counts.map(grouped), ...each.latencies.map((ns) => (Number.isNaN(ns) ? "-" : state.history.span(ns)))];
-    return element("tr", "", element("td", "", swatch, name), ...figures.map((text) => element("td", "", text)));
+    return element("span", "", swatch, name);
   });
-  refill(byId("series"), element("tr", "", ...header.map((text) => element("th", "", text))), ...rows);
+  refill(byId("series"), ...entries);
 }
 
 /** @type {(left: number, right: number) => void} */

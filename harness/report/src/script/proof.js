@@ -1,12 +1,14 @@
-// The Counterexample pane. The page has a section for each counterexample, and this shows the current one.
+// The Counterexample and Cause panes. The page has both for each anomaly, and this shows those of the current one.
 
 import { element, grouped } from "./dom.js";
 import { showAnomaly } from "./moves.js";
 import { on, state, view } from "./state.js";
 
 const sections = /** @type {HTMLElement[]} */ ([...document.querySelectorAll("#proof > section")]);
-const options = state.history.data.failing.map(({ title }, place) => new Option(`${place + 1}: ${title}`));
-const picker = /** @type {HTMLSelectElement} */ (element("select", "", ...options));
+const diagnosis = document.getElementById("diagnosis");
+const templates = /** @type {HTMLTemplateElement[]} */ ([...document.querySelectorAll("template.cause")]);
+/** The columns of each anomaly's cause. */
+export const causes = [diagnosis, ...templates.map((template) => template.content)].map((parent) => [...(parent?.children ?? [])]);
 
 /** Says how many counterexamples the page has, and how many anomalies there are if those are more. */
 export function countText() {
@@ -14,14 +16,24 @@ export function countText() {
   return anomaliesCount > failing.length ? `${failing.length} shown, ${grouped(anomaliesCount)} in all` : String(failing.length);
 }
 
+/** Returns a list from which the reader chooses the current anomaly. */
+function picker() {
+  const options = state.history.data.failing.map(({ title }, place) => new Option(`${place + 1}: ${title}`));
+  const list = /** @type {HTMLSelectElement} */ (element("select", "", ...options));
+  list.selectedIndex = view.anomaly;
+  list.addEventListener("change", () => showAnomaly(list.selectedIndex));
+  on(["anomaly"], () => (list.selectedIndex = view.anomaly));
+  return element("label", "bar picker", "anomaly", list, `of ${countText()}`);
+}
+
 function draw() {
   sections.forEach((section, place) => (section.hidden = place !== view.anomaly));
-  picker.selectedIndex = view.anomaly;
+  diagnosis?.replaceChildren(...(causes[view.anomaly] ?? []));
 }
 
 if (sections.length > 1) {
-  picker.addEventListener("change", () => showAnomaly(picker.selectedIndex));
-  sections[0].before(element("label", "bar", "anomaly", picker, `of ${countText()}`));
+  sections[0].before(picker());
+  diagnosis?.after(picker());
   on(["anomaly"], draw);
   draw();
 }

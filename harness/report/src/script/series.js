@@ -1,5 +1,6 @@
 // Splits the selected operations into series, and computes their rates and latency quantiles over time.
 
+import { percentile } from "./counts.js";
 import { OUTCOMES, OUTCOME_COLORS } from "./history.js";
 
 /** @import { Selection } from "./filter.js" */
@@ -9,15 +10,12 @@ import { OUTCOMES, OUTCOME_COLORS } from "./history.js";
  * @property {string} name
  * @property {string} value The value of the term that selects it, or empty if there is none.
  * @property {string} color
- * @property {number[]} counts The operations with each outcome.
- * @property {number[]} latencies The `QUANTILES` of its latency.
  * @property {Float64Array[]} completions The successes and the errors in each interval of rates.
  * @property {number[][]} quantiles The median and the 99th percentile in each interval of latency.
  */
 
 /** The ways to split, by the field of the filter that each corresponds to. */
 export const SPLITS = new Map([["f", "function"], ["node", "node"], ["outcome", "outcome"]]);
-export const QUANTILES = [0.5, 0.95, 0.99, 1];
 /** With more, the least frequent become one series. */
 const SERIES_MAX = 6;
 const OPERATIONS_PER_INTERVAL = 60;
@@ -40,8 +38,6 @@ export function seriesOf(history, selection, split, [from, until]) {
   /** @type {Series[]} */
   const series = names.map((name) => ({
     ...name,
-    counts: [0, 0, 0],
-    latencies: [],
     completions: [new Float64Array(rateCount), new Float64Array(rateCount)],
     quantiles: [],
   }));
@@ -51,19 +47,14 @@ export function seriesOf(history, selection, split, [from, until]) {
     const op = selection.ops[place];
     const index = seriesIndex[column[op]];
     const status = ops.status[op];
-    series[index].counts[status] += history.weight(op);
     if (ops.took[op] < 0) continue;
     if (end[op] <= until) series[index].completions[Math.min(status, 1)][interval(end[op], rateCount)] += history.weight(op);
     if (status === 0 || split === "outcome") cellOf[op] = index * latencyCount + interval(at[op], latencyCount);
   }
-  const cells = byCell(history.byLatency(), cellOf, 1, series.length * latencyCount);
-  const wholes = byCell(history.byLatency(), cellOf, latencyCount, series.length);
-  /** @type {(sorted: Int32Array, part: number) => number} */
-  const quantile = (sorted, part) => ops.took[sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * part))]] ?? NaN;
+  const cells = byCell(history.byLatency(), cellOf, series.length * latencyCount);
   series.forEach((each, index) => {
     const own = cells.slice(index * latencyCount, (index + 1) * latencyCount);
-    each.latencies = QUANTILES.map((part) => quantile(wholes[index], part));
-    each.quantiles = [0.5, 0.99].map((part) => own.map((cell) => quantile(cell, part)));
+    each.quantiles = [50, 99].map((percent) => own.map((cell) => percentile(history, cell, percent)));
   });
   return { series, rateCount, latencyCount, seriesOfOp: (/** @type {number} */ op) => seriesIndex[column[op]] };
 }
@@ -95,17 +86,17 @@ function group({ data, ops }, selection, split) {
 }
 
 /**
- * Returns `count` lists, each with the operations of `width` adjacent cells, in the given order.
- * @type {(order: Int32Array, cellOf: Int16Array, width: number, count: number) => Int32Array[]}
+ * Returns the operations of each of `count` cells, in the given order.
+ * @type {(order: Int32Array, cellOf: Int16Array, count: number) => Int32Array[]}
  */
-function byCell(order, cellOf, width, count) {
+function byCell(order, cellOf, count) {
   const sizes = new Int32Array(count);
   for (let op = 0; op < cellOf.length; op++) {
-    if (cellOf[op] >= 0) sizes[Math.floor(cellOf[op] / width)]++;
+    if (cellOf[op] >= 0) sizes[cellOf[op]]++;
   }
   const lists = Array.from(sizes, (size) => new Int32Array(size));
   for (let place = order.length - 1; place >= 0; place--) {
-    const list = Math.floor(cellOf[order[place]] / width);
+    const list = cellOf[order[place]];
     if (list >= 0) lists[list][--sizes[list]] = order[place];
   }
   return lists;

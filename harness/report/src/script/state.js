@@ -30,6 +30,7 @@ import { clipped, contains, ofOperations, showing } from "./range.js";
  * @property {boolean} only Whether the logs show only its matches.
  * @property {boolean} detached Whether the logs stay in place when the timeline moves.
  * @property {string} by How the plots are split.
+ * @property {string[] | undefined} count The dimensions by which the operations are counted.
  * @property {string} sort The column by which the table is sorted.
  * @property {number | undefined} page The page of the table, from 0.
  * @property {string} values The key whose values are plotted.
@@ -48,7 +49,7 @@ import { clipped, contains, ofOperations, showing } from "./range.js";
 export const DEFAULTS = {
   where: "", zoom: undefined, op: undefined, anomaly: 0, plain: false, at: undefined, lane: undefined,
   line: undefined, top: undefined, logs: undefined, search: "", only: false, detached: false,
-  by: "", sort: "", page: undefined, values: "", reasons: false,
+  by: "", count: undefined, sort: "", page: undefined, values: "", reasons: false,
   hide: undefined, parties: "", shift: undefined,
   pane: "", share: undefined, enlarged: false, theme: "",
 };

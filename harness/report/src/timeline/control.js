@@ -22,7 +22,7 @@ function updatePanel() {
 }
 const subjectKeys = () => (subject() < 0 ? [] : history.keysOf(subject()).map((key) => quoted(source.keys[key])));
 function describeBand(band) {
-  const name = band.term === undefined ? band.name : `leader: ${termName(band)}`;
+  const name = band.term === undefined ? `${band.id}: ${band.name}` : `leader: ${termName(band)}`;
   const until = band.until === null ? "the end" : `${moment(band.until)}, for ${span(band.until - band.from)}`;
   return element("div", "details", element("h3", "", name), element("p", "dim", `From ${moment(band.from)} to ${until}.`));
 }
@@ -94,7 +94,10 @@ function findNext(by) {
 const box = document.getElementById("filter");
 box.addEventListener("keydown", (event) => {
   if (event.key === "Enter") findNext(event.shiftKey ? -1 : 1);
-  if (event.key === "Escape") box.blur();
+  if (event.key !== "Escape") return;
+  // The browser would empty the box, and send no event once that has lost the focus.
+  event.preventDefault();
+  box.blur();
 });
 
 // The wheel scrolls over the lane names, and zooms elsewhere. A page that scrolls keeps it until the timeline is clicked.

@@ -66,8 +66,7 @@ impl Impact {
         let trace = |ids: &[u64], write| {
             Trace::of(history, operation(ids, write)?, operation(ids, 0)?, final_from_ns)
         };
-        let traced =
-            |record: &AnomalyRecord| MISSES.contains(&&*record.kind).then(|| trace(&record.operations, 1))?;
+        let traced = |record: &AnomalyRecord| trace_of_miss(record, history, final_from_ns);
         let is_lost = |trace: &Trace<'_>| match trace.finals.is_empty() {
             true => trace.is_bypassed && trace.seen_again.is_none(),
             false => find(LOST_WRITE).is_some() && trace.finals.iter().all(|(_, misses)| *misses),
@@ -86,16 +85,37 @@ impl Impact {
             let trace = trace(&violation.operations, 2).map(Trace::on_lagging_replica);
             Impact::of_violation(violation, trace, history, spans)
         } else {
-            let ids = &first.operations;
-            let seen = || Trace::of_seen(history, operation(ids, 1)?, operation(ids, 0)?, final_from_ns);
-            let trace = if first.kind == NON_MONOTONIC { seen() } else { traced(first) };
-            // Any miss is a stale read, but the other kinds describe their culprit.
-            match trace.filter(|it| is_stale(&first.kind) || ids[0] == it.first_miss.operation.id.0) {
-                Some(trace) => Impact::of_miss(&trace, first, spans),
-                None => Impact::of_record(first, history, spans),
-            }
+            Impact::of_one(first, history, spans, final_from_ns)
         };
         Some(Impact { lasting, ..impact })
+    }
+
+    /// Examines an anomaly that is not the headline. Its sentence stands, and so do the faults that this names.
+    pub(super) fn of_further(
+        record: &AnomalyRecord,
+        history: &History,
+        spans: &[FaultSpan],
+        final_from_ns: u64,
+    ) -> Impact {
+        let Impact { lead, fault_starts_ns, .. } = Impact::of_record(record, history, spans);
+        Impact { lead, fault_starts_ns, ..Impact::of_one(record, history, spans, final_from_ns) }
+    }
+
+    /// Follows the write that one anomaly misses, if that is possible.
+    fn of_one(record: &AnomalyRecord, history: &History, spans: &[FaultSpan], final_from_ns: u64) -> Impact {
+        let operation = |at: usize| history.operation(OpId(*record.operations.get(at)?));
+        let seen = || Trace::of_seen(history, operation(1)?, operation(0)?, final_from_ns);
+        let trace =
+            if record.kind == NON_MONOTONIC { seen() } else { trace_of_miss(record, history, final_from_ns) };
+        // Any miss is a stale read, but the other kinds describe their culprit.
+        match trace {
+            Some(trace)
+                if is_stale(&record.kind) || record.operations[0] == trace.first_miss.operation.id.0 =>
+            {
+                Impact::of_miss(&trace, record, spans)
+            }
+            _ => Impact::of_record(record, history, spans),
+        }
     }
 
     /// Describes an anomaly that the history shows nothing more about than its own operations.
@@ -134,6 +154,11 @@ impl Impact {
         }
         anomalies.insert(0, self.lead.clone());
         anomalies.truncate(Summary::ANOMALIES_MAX);
+    }
+
+    /// Returns the violations of the whole history that count beside the checker's anomalies.
+    pub(crate) fn counted_violations(&self) -> impl Iterator<Item = &Violation> {
+        self.lasting.iter().filter(|violation| [&*self.lead.kind, DIVERGENT].contains(&violation.kind))
     }
 
     /// Returns whether it outlasted the faults.
@@ -276,6 +301,15 @@ pub(crate) fn faults_of_transactions(
         }
     }
     None
+}
+
+/// Follows the write that the culprit of an anomaly misses, if the anomaly is of such a kind.
+fn trace_of_miss<'a>(record: &AnomalyRecord, history: &'a History, final_from_ns: u64) -> Option<Trace<'a>> {
+    if !MISSES.contains(&&*record.kind) {
+        return None;
+    }
+    let operation = |at: usize| history.operation(OpId(*record.operations.get(at)?));
+    Trace::of(history, operation(1)?, operation(0)?, final_from_ns)
 }
 
 #[cfg(test)]

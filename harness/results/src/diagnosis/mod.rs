@@ -9,27 +9,26 @@ pub mod log_templates;
 pub(crate) mod mentions;
 mod node_failure;
 pub(crate) mod object_trace;
+mod surroundings;
 mod trace;
 mod unsynced;
 
 use ordeal_base::mask;
-use ordeal_history::Budget;
+use ordeal_history::{Budget, History};
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::ProblemKind;
 
 use self::impact::Impact;
 use self::mentions::Subject;
+use self::surroundings::Surroundings;
 use crate::artifacts::{
     DIAGNOSIS_VERSION, Diagnosis, Effect, Event, Incident, IncidentKind, RunDir, RunResult, RunVerdict, spans,
 };
 use crate::verdict::check::{DIVERGENT, LOST_WRITE, STALE_READ, is_stale};
+use crate::verdict::histories;
 use crate::verdict::kind_counts::{KindCounts, tally};
-use crate::verdict::stalls;
 use crate::verdict::workload::{RunCheck, check_run};
 
-const INCIDENTS_MAX: usize = 8;
-/// The shortest window. The cause of a stale read, such as an election, may precede the write that it misses.
-const WINDOW_NS_MIN: u64 = 1_000_000_000;
 /// The window of a failure that no operation shows.
 const BEFORE_FAILURE_NS: u64 = 5_000_000_000;
 
@@ -52,8 +51,43 @@ impl RunResult {
 
 /// Diagnoses the anomalies of a history. With its `run`, that includes the faults and the logs.
 #[must_use]
-pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -> Diagnosis {
-    for violation in impact.lasting.iter().filter(|it| it.kind == impact.lead.kind || it.kind == DIVERGENT) {
+pub fn diagnose(impact: &Impact, counts: KindCounts, run: Option<&RunDir>) -> Diagnosis {
+    let mut diagnosis = of_impact(impact, counts);
+    if let Some(run) = run {
+        diagnosis.suspects_ns.clone_from(&impact.fault_starts_ns);
+        add_context(&mut diagnosis, run, &impact.subject);
+    }
+    diagnosis
+}
+
+/// Diagnoses each anomaly of a run after the first, which has the run's own diagnosis. `history` has their operations.
+#[must_use]
+pub fn of_further_anomalies(result: &RunResult, history: &History) -> Vec<Diagnosis> {
+    let Some(records @ [_, ..]) = result.summary.anomalies.get(1..) else { return Vec::new() };
+    let dir = &result.dir;
+    let faults = spans(&dir.read_events().unwrap_or_default());
+    let final_from_ns = histories::final_from_ns(dir);
+    let surroundings = Surroundings::read(dir);
+    let mut diagnoses = Vec::new();
+    let mut subjects = Vec::new();
+    for record in records {
+        let impact = Impact::of_further(record, history, &faults, final_from_ns);
+        let mut diagnosis = of_impact(&impact, KindCounts::new());
+        diagnosis.suspects_ns = impact.fault_starts_ns;
+        surroundings.add_to(&mut diagnosis);
+        diagnoses.push(diagnosis);
+        subjects.push(impact.subject);
+    }
+    let clues = log_clues::choose_for_each(&diagnoses, &subjects, dir);
+    for (diagnosis, lines) in diagnoses.iter_mut().zip(clues) {
+        diagnosis.rare_lines = lines;
+    }
+    diagnoses
+}
+
+/// Returns the part of a diagnosis that the history shows.
+fn of_impact(impact: &Impact, mut counts: KindCounts) -> Diagnosis {
+    for violation in impact.counted_violations() {
         counts.entry(violation.kind.to_owned()).or_insert(violation.count);
     }
     let effect = effect(impact);
@@ -72,10 +106,6 @@ pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -
     };
     std::iter::once(lead).chain(others).for_each(|kind| add_kind(&mut diagnosis, kind));
     (diagnosis.counts, (diagnosis.from_ns, diagnosis.until_ns)) = (counts, impact.window_ns);
-    if let Some(run) = run {
-        diagnosis.suspects_ns.clone_from(&impact.fault_starts_ns);
-        add_context(&mut diagnosis, run, &impact.subject);
-    }
     diagnosis
 }
 
@@ -157,30 +187,8 @@ fn add_kind(diagnosis: &mut Diagnosis, kind: &str) {
     }
 }
 
-/// Adds the incidents and the log lines of the window. The faults of the headline come before any other incident.
+/// Adds the incidents and the log lines of the window.
 fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, subject: &Subject) {
-    let until_ns = diagnosis.until_ns;
-    let from_ns = diagnosis.from_ns.min(until_ns.saturating_sub(WINDOW_NS_MIN));
-    let faults = spans(&dir.read_events().unwrap_or_default());
-    diagnosis.unsynced = unsynced::of_suspects(&faults, &diagnosis.suspects_ns);
-    let mut incidents = dir.incidents();
-    let is_named = |it: &Incident| diagnosis.is_suspect(it);
-    incidents.retain(|it| {
-        // A crash or an election has lasting effects. Other faults that ended before the write only distract.
-        let is_brief = matches!(it.kind, IncidentKind::Fault | IncidentKind::Healing);
-        let start_ns =
-            if is_brief && !diagnosis.observations.is_empty() { diagnosis.from_ns } else { from_ns };
-        is_named(it) || (it.at_ns <= until_ns && it.until_ns >= start_ns && it.kind != IncidentKind::Phase)
-    });
-    // In a long window, the cause is most likely near the write or near the failure.
-    incidents.sort_by_key(|it| {
-        (!is_named(it), it.kind, it.at_ns.abs_diff(diagnosis.from_ns).min(it.at_ns.abs_diff(until_ns)))
-    });
-    diagnosis.incidents_omitted = incidents.len().saturating_sub(INCIDENTS_MAX);
-    incidents.truncate(INCIDENTS_MAX);
-    incidents.sort_by_key(|incident| incident.at_ns);
-    diagnosis.incidents = incidents;
-    diagnosis.stalls = stalls::suspects(dir.read_stalls(), from_ns, until_ns);
-
+    Surroundings::read(dir).add_to(diagnosis);
     diagnosis.rare_lines = log_clues::choose(diagnosis, dir, subject, None);
 }

@@ -11,6 +11,7 @@ use ordeal_plan::{FaultKind, Plan, has_episodes};
 
 use super::availability::{RequestLog, split};
 use super::checks::NO_COMPLETED_OPERATIONS;
+use super::culprits::Culprits;
 use super::metrics::{Metrics, metrics, window};
 use super::requests::requests;
 use super::require::{Required, check_requirements};
@@ -75,6 +76,8 @@ pub struct Concluded {
     pub metrics: Metrics,
     /// The checker's report.
     pub report: Report,
+    /// The operations that show the anomalies of the history that decided the verdict.
+    pub culprits: Culprits,
     /// The nodes' diagnostics, if the run was stopped at a violation.
     pub saved_files: Vec<SavedFile>,
     /// The packets around the most relevant time, if any were recorded.
@@ -175,10 +178,20 @@ pub fn conclude(
         let _ = dir.write_diagnosis(&diagnosis);
         result.diagnosis = Some(diagnosis);
     }
-    let RunCheck { history, report, .. } = check;
+    let RunCheck { history, report, culprits, .. } = check;
     let saved_files = stop::saved_files(dir);
     let packets = relevant_packets(dir, &result.summary, &events);
-    Ok(Concluded { result, plan, history, events, metrics: run_metrics, report, saved_files, packets })
+    Ok(Concluded {
+        result,
+        plan,
+        history,
+        events,
+        metrics: run_metrics,
+        report,
+        culprits,
+        saved_files,
+        packets,
+    })
 }
 
 /// Loads a finished run. The history is checked again for the linearizations and counterexamples that the
@@ -189,7 +202,7 @@ pub fn conclude(
 pub fn reload(mut result: RunResult) -> anyhow::Result<Concluded> {
     let dir = &result.dir.clone();
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
-    let RunCheck { history, report, .. } = check_run(dir, &[], &Budget::default(), false, &|_| {})?;
+    let RunCheck { history, report, culprits, .. } = check_run(dir, &[], &Budget::default(), false, &|_| {})?;
     let run_metrics = metrics(&history, window(&events, &history));
     result.summary.availability =
         unavailability(&plan, &events, &*requests(dir, &history)?).map(Availability::of);
@@ -201,6 +214,7 @@ pub fn reload(mut result: RunResult) -> anyhow::Result<Concluded> {
         events,
         metrics: run_metrics,
         report,
+        culprits,
         saved_files: stop::saved_files(dir),
         packets,
     })

@@ -38,6 +38,8 @@ pub struct MergedCheck {
     pub analysis: Analysis,
     /// The anomalies, the most significant first.
     pub anomalies: Vec<AnomalyRecord>,
+    /// The number of anomalies that the checker has reported, which may be more.
+    pub anomalies_count: usize,
     /// The number of all anomalies by kind.
     pub counts: KindCounts,
     /// The effect of the gravest anomaly.
@@ -133,9 +135,10 @@ impl PartialCheck {
             analysis.set_verdict(report.verdict, &first.sentence);
             analysis.counterexample.clone_from(&first.operations);
         }
-        let counts = counts_of_report(&report);
+        let counts = counts_of_report(&report, &guarantees.staleness);
         MergedCheck {
             analysis,
+            anomalies_count: report.anomalies.len().max(anomalies.len()),
             anomalies,
             counts,
             impact,

@@ -1,7 +1,7 @@
 //! Counts, throughput, latency and gaps of a history.
 
-use hdrhistogram::Histogram;
 use ordeal_history::{History, Operation, Outcome};
+use serde::Serialize;
 
 use super::histories::phase_ns;
 use crate::artifacts::{Event, Latency, Operations};
@@ -10,8 +10,6 @@ use crate::artifacts::{Event, Latency, Operations};
 const BUCKET_NS_MIN: u64 = 250_000_000;
 /// The most buckets that a chart has pixels for.
 const BUCKETS_MAX: u64 = 400;
-/// Latencies beyond an hour count as an hour; no deadline is that long.
-const LATENCY_US_MAX: u64 = 3_600_000_000;
 
 /// The throughput and latency of a run.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,6 +45,24 @@ pub struct Bucket {
     pub slowest_ms: f64,
 }
 
+/// The median, the 99th percentile and the maximum of some latencies. Each is one of the latencies.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Quantiles {
+    pub p50_ns: u64,
+    pub p99_ns: u64,
+    pub max_ns: u64,
+}
+
+impl Quantiles {
+    /// Returns `None` without any latency. It reorders them.
+    pub fn of(latencies_ns: &mut [u64]) -> Option<Quantiles> {
+        let max_ns = *latencies_ns.iter().max()?;
+        let mut percentile =
+            |percent: usize| *latencies_ns.select_nth_unstable(latencies_ns.len() * percent / 100).1;
+        Some(Quantiles { p50_ns: percentile(50), p99_ns: percentile(99), max_ns })
+    }
+}
+
 /// Returns the time in which clients ran: from the phase `clients` to the phase `heal`, or else to the last
 /// operation.
 #[must_use]
@@ -76,7 +92,7 @@ pub fn metrics(history: &History, (from_ns, until_ns): (u64, u64)) -> Metrics {
     let count = usize::try_from(window_ns.div_ceil(bucket_ns)).expect("bounded by BUCKETS_MAX");
     let mut buckets = vec![Bucket::default(); count];
     let mut operations = Operations::default();
-    let mut latencies = Histogram::<u64>::new_with_bounds(1, LATENCY_US_MAX, 3).expect("constant bounds");
+    let mut latencies_ns = Vec::new();
     let mut answers_ns = Vec::new();
     for operation in &history.operations {
         let ended_ns = end_ns(operation);
@@ -87,10 +103,10 @@ pub fn metrics(history: &History, (from_ns, until_ns): (u64, u64)) -> Metrics {
         match &operation.returned {
             Some((_, Outcome::Ok(..))) => {
                 operations.completed += 1;
-                let latency_us = ended_ns.saturating_sub(operation.invoked_ns) / 1_000;
-                latencies.saturating_record(latency_us.max(1));
+                let latency_ns = ended_ns.saturating_sub(operation.invoked_ns);
+                latencies_ns.push(latency_ns);
                 bucket.ok += 1;
-                bucket.slowest_ms = bucket.slowest_ms.max(ms(latency_us));
+                bucket.slowest_ms = bucket.slowest_ms.max(ms(latency_ns));
                 if inside {
                     answers_ns.push(ended_ns);
                 }
@@ -106,17 +122,14 @@ pub fn metrics(history: &History, (from_ns, until_ns): (u64, u64)) -> Metrics {
         }
     }
     let seconds = window_ns as f64 / 1e9;
+    let Quantiles { p50_ns, p99_ns, max_ns } = Quantiles::of(&mut latencies_ns).unwrap_or_default();
     Metrics {
         from_ns,
         until_ns,
         operations,
         // Round to a tenth, so that the number survives a round trip through JSON.
         ok_per_s: if window_ns > 0 { (answers_ns.len() as f64 / seconds * 10.0).round() / 10.0 } else { 0.0 },
-        latency: Latency {
-            p50: ms(latencies.value_at_quantile(0.50)),
-            p99: ms(latencies.value_at_quantile(0.99)),
-            max: ms(latencies.max()),
-        },
+        latency: Latency { p50: ms(p50_ns), p99: ms(p99_ns), max: ms(max_ns) },
         gap_longest_ms: gap_longest_ns(answers_ns, from_ns, until_ns) / 1_000_000,
         bucket_ns,
         buckets,
@@ -129,8 +142,9 @@ fn gap_longest_ns(mut answers_ns: Vec<u64>, from_ns: u64, until_ns: u64) -> u64 
     answers_ns.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
 }
 
-fn ms(us: u64) -> f64 {
-    us as f64 / 1_000.0
+/// Whole microseconds survive a round trip through JSON.
+fn ms(ns: u64) -> f64 {
+    (ns / 1_000) as f64 / 1_000.0
 }
 
 #[cfg(test)]

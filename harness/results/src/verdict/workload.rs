@@ -8,12 +8,14 @@ use ordeal_history::check::{Analysis, Checked, SetStatistics, Violation};
 use ordeal_history::display::{Row, Status, printable};
 use ordeal_history::formats::{Format, load};
 use ordeal_history::{
-    Answer, Budget, Call, Claim, ClientId, History, OpId, Operation, Outcome, Progress, Report, Verdict,
+    Answer, Budget, Call, Claim, ClientId, History, OpId, Operation, Outcome, Progress, Report, Staleness,
+    Verdict, check_guarantees,
 };
 use ordeal_output::exit::explain;
 use ordeal_output::problem::{Problem, ProblemKind};
 
 use super::check::{anomalies, faults_around, full_stop, named_record};
+use super::culprits::Culprits;
 use super::histories::{self, RunHistory};
 use super::kind_counts::{KindCounts, counts_of_analysis, counts_of_report};
 use super::kinds_of_calls;
@@ -39,6 +41,7 @@ pub(crate) struct RunCheck {
     /// The effect of the first anomaly, and the number of all by kind.
     pub(crate) impact: Option<Impact>,
     pub(crate) counts: KindCounts,
+    pub(super) culprits: Culprits,
     /// Describes the first anomaly, or else gives the reason for the verdict.
     pub(super) reason: String,
     pub(super) keys: usize,
@@ -186,6 +189,7 @@ impl RunCheck {
             (Some(first), None) => first.sentence.clone(),
             (None, _) => analysis.reason().to_owned(),
         };
+        let culprits = Culprits::of_analysis(&analysis);
         let Analysis { verdict, counts, elapsed_ms, keys, warnings, permitted, set, .. } = analysis;
         let permitted = permitted.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect();
         RunCheck {
@@ -195,6 +199,7 @@ impl RunCheck {
             anomalies,
             impact: None,
             counts: KindCounts::new(),
+            culprits,
             reason,
             keys,
             problems: Vec::new(),
@@ -234,6 +239,7 @@ impl RunCheck {
                 (self.report.verdict, self.anomalies, self.reason) =
                     (Verdict::Invalid, other.anomalies, headline);
                 (self.impact, self.counts) = (other.impact, other.counts);
+                self.culprits = other.culprits;
                 (self.result.history, self.result.linearizability) = (at, false);
             }
         }
@@ -276,7 +282,12 @@ fn of_checked(checked: Checked, history: &RunHistory, spans: &[FaultSpan]) -> an
         return of_objects(analysis, history, spans);
     };
     let (anomalies, impact) = ranked(&report, &operations, spans, final_from_ns);
-    let counts = counts_of_report(&report);
+    let mut staleness = Staleness::default();
+    if !report.anomalies.is_empty() {
+        staleness = check_guarantees(&operations, &report).staleness;
+    }
+    let counts = counts_of_report(&report, &staleness);
+    let culprits = Culprits::of_report(&report, &staleness, impact.as_ref());
     let mut check = RunCheck::new(analysis, operations, anomalies);
     check.result.linearizability = true;
     if history.record.key_value
@@ -284,7 +295,7 @@ fn of_checked(checked: Checked, history: &RunHistory, spans: &[FaultSpan]) -> an
     {
         check.warnings.extend(impact.lasting.iter().map(|it| format!("{}: {}", it.kind, it.sentence)));
     }
-    Ok(RunCheck { report, impact, counts, ..check })
+    Ok(RunCheck { report, impact, counts, culprits, ..check })
 }
 
 /// A violation that only final operations show, such as a failed `finally_` command, points to no fault in particular.

@@ -161,7 +161,7 @@ impl FileResult {
     pub(super) fn of_keys(subject: &Subject, merged: MergedCheck, warnings: Vec<String>) -> FileResult {
         let MergedCheck { analysis, anomalies, counts, impact, failing, guarantees, notation, .. } = merged;
         FileResult {
-            anomalies_count: counts.values().sum::<usize>().max(anomalies.len()),
+            anomalies_count: merged.anomalies_count,
             anomalies,
             diagnosis: impact.map(|impact| diagnose(&impact, counts, subject.run.as_ref())),
             failing,

@@ -1,5 +1,6 @@
 //! `ordeal show`: the result of a run, or the operations of a history of any model as a table.
 
+mod counts;
 mod table;
 mod view;
 
@@ -7,10 +8,11 @@ use clap::Args;
 use ordeal_history::display::Notation;
 use ordeal_output::progress::say;
 use ordeal_plan::Plan;
+use ordeal_report::counts::Dimension;
 use ordeal_report::errors::ErrorCount;
 use ordeal_report::filter::Filter;
 use ordeal_report::listing::Listing;
-use ordeal_report::text;
+use ordeal_report::{failure, text};
 use ordeal_results::artifacts::{
     Event, LATEST, Operations, RunDir, RunResult, RunState, RunsDir, named_events, spans,
 };
@@ -41,12 +43,19 @@ use super::{CommandResult, input_error, night};
       list the operations that match a filter, as the report does
   ordeal show history.edn --where 'key:7 latency:>100ms' --limit 1000
       list the slow operations on one key
+  ordeal show latest --where fault:partition#2 --by node,outcome
+      count what each node did during the second partition
+  ordeal show latest --where -outcome:ok --by fault,error
+      count the errors during each fault
+  ordeal show latest --where anomaly:stale
+      list the reads that were stale
   ordeal show latest --around 12.55s --window 200ms
       list all operations between 12.45 s and 12.65 s
 
 A filter has terms that must all match (docs/verdicts.md). A comma means or, and a leading - means not:
   f:read,write   outcome:ok|fail|unknown   node:n2   key:k7   client:c3   id:57   index:700
-  time:10s..12.5s   latency:>100ms   error:timeout   fault:partition   fault:any   value:\"a b\"
+  time:10s..12.5s   latency:>100ms   error:timeout   value:\"a b\"
+  fault:any|partition|partition#2   anomaly:any|stale|lost
 
 In a table, ▶ marks the operations that the headline names, and * those that the proof treats as never completed.
 
@@ -57,31 +66,41 @@ pub struct ShowArgs {
     #[arg(value_name = "RUN|FILE", default_value = LATEST)]
     what: String,
     /// Check the history and show its counterexample
-    #[arg(long, conflicts_with_all = ["key", "around", "filter"])]
+    #[arg(long, conflicts_with_all = ["key", "around", "filter", "by"])]
     failing: bool,
     /// List the operations that match a filter, e.g. 'f:cas outcome:fail'
     #[arg(long = "where", value_name = "FILTER", allow_hyphen_values = true)]
     filter: Option<Filter>,
+    /// Count the operations by node, function, outcome, error or fault, with their latency
+    #[arg(long, value_name = "WHAT,…", value_delimiter = ',')]
+    by: Vec<Dimension>,
     /// List the operations in progress around this time, e.g. 12.55s, or as a table writes it
     #[arg(long, value_name = "TIME", value_parser = HistoryTime::parse)]
     around: Option<HistoryTime>,
     /// The length of the interval for --around [default: 1s; 0 if the times have no unit]
     #[arg(long, value_name = "TIME", value_parser = HistoryTime::parse, requires = "around")]
     window: Option<HistoryTime>,
-    /// List at most N operations [default: 200; all with --json]
+    /// List at most N rows [default: 200; all with --json]
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     /// Show the run itself, even if it has been shrunk
     #[arg(long)]
     original: bool,
-    /// Print JSON: one line, or one for each operation
+    /// Print JSON: one line, or one for each row
     #[arg(long)]
     json: bool,
-    /// Also print what the nodes of a failing run said about their state
-    #[arg(short, long, conflicts_with_all = ["json", "failing", "filter", "around"])]
+    /// Show all of a failing run: its faults, availability and checks, and what its nodes said about their state
+    #[arg(short, long, conflicts_with_all = ["json", "failing", "filter", "around", "by"])]
     verbose: bool,
     #[command(flatten)]
     history: HistoryArgs,
+}
+
+impl ShowArgs {
+    /// Whether the flags choose operations to list or to count.
+    fn selects(&self) -> bool {
+        self.around.is_some() || self.filter.is_some() || !self.by.is_empty()
+    }
 }
 
 /// A run without a verdict, as JSON.
@@ -105,7 +124,7 @@ struct Finished<T> {
 }
 
 pub(super) fn execute(args: &ShowArgs) -> CommandResult {
-    let lists_operations = args.history.is_custom() || args.around.is_some() || args.filter.is_some();
+    let lists_operations = args.history.is_custom() || args.selects();
     if let Some(test) = super::crash_test::stored(&args.history.store.store, &args.what) {
         if lists_operations {
             let hint = "hint: leave out the flags, or name the history.jsonl of a server's test";
@@ -143,11 +162,14 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
                 0,
             );
         }
+        RunState::Judged(result) if result.summary.exit != 0 && !args.verbose => {
+            return print(&format!("{introduction}{}", failure::text(&result, &errors(&run))), 0);
+        }
         RunState::Judged(result) => {
             let mut text = format!(
                 "{introduction}{}\n{}{}",
                 head(&run, &plan, &events),
-                errors(&run),
+                ErrorCount::rows(&errors(&run), &Notation::default()),
                 text::result(&result)
             );
             if args.verbose {
@@ -175,7 +197,7 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     let text = format!(
         "{introduction}{}\n{}  operations   {} completed, {} failed, {} unknown or open\n{warnings}{state}; `ordeal check {}` checks what was recorded\n",
         head(&run, &plan, &events),
-        errors(&run),
+        ErrorCount::rows(&errors(&run), &Notation::default()),
         operations.completed,
         operations.failed,
         operations.unknown,
@@ -224,8 +246,6 @@ fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
 }
 
 /// The result of a run does not depend on its history, which may be gone or damaged.
-fn errors(run: &RunDir) -> String {
-    Listing::of_run(run)
-        .map(|listing| ErrorCount::rows(&ErrorCount::all(&listing.entries()), &Notation::default()))
-        .unwrap_or_default()
+fn errors(run: &RunDir) -> Vec<ErrorCount> {
+    Listing::of_run(run).map(|listing| ErrorCount::all(&listing.entries())).unwrap_or_default()
 }

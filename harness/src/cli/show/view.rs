@@ -1,5 +1,6 @@
-//! Chooses the operations that `ordeal show` lists: those of a filter, or those of the counterexamples.
+//! Chooses the operations that `ordeal show` lists or counts: those of a filter, or those of the counterexamples.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 
@@ -19,10 +20,10 @@ use ordeal_report::table::Context as HistoryContext;
 use ordeal_report::{call_text, result_text};
 use ordeal_results::artifacts::{Operations, RunDir};
 use ordeal_results::verdict::workload::ranked;
-use ordeal_results::verdict::{Failing, failing, full_stop};
+use ordeal_results::verdict::{Culprits, Failing, failing, full_stop};
 
-use super::ShowArgs;
 use super::table::{Listed, Row, aligned, generic_row, key_value_row};
+use super::{ShowArgs, counts};
 use crate::cli::input::{Subject, warn};
 use crate::cli::output::{json_lines, print, print_json};
 use crate::cli::time::HistoryTime;
@@ -51,33 +52,30 @@ impl<'a> View<'a> {
         let file = self.subject.listing(&[])?;
         warn(&file.warnings);
         let entries = file.operations.entries();
-        if args.history.key.is_empty()
-            && args.around.is_none()
-            && args.limit.is_none()
-            && args.filter.is_none()
-        {
+        if args.history.key.is_empty() && !args.selects() && args.limit.is_none() {
             return self.overview(self.rows(&file, |_| true), &ErrorCount::all(&entries), &file.notation);
         }
-        let mut context = self.context(&file.faults, &file.notation, Some(u64::MAX), true);
-        let selected = args.filter.as_ref().map(|filter| select(filter, &entries, &context)).transpose()?;
+        let filter = args.filter.clone().unwrap_or_default();
+        // Finding the places in the file takes another pass over it.
+        let needs_origins = args.by.is_empty() || filter.has_indices();
+        let id_max = if needs_origins { Some(u64::MAX) } else { None };
+        let mut context = self.context(&file.faults, &file.notation, id_max, true);
+        if filter.has_anomalies() {
+            context.culprits =
+                Culprits::of_checked(&self.subject.check()?, self.subject.pipeline.final_from_ns);
+        }
+        let selection = self.select(&filter, &entries, &file, &context)?;
+        if !args.by.is_empty() {
+            return print(&self.counts(&selection, &context)?, 0);
+        }
         if args.json {
             context = HistoryContext {
                 origins: context.origins,
                 ..self.context(&file.faults, &file.notation, None, false)
             };
         }
-        let period = self.period(&file.notation)?;
-        let is_in_period = |row: &Listed| {
-            file.notation.written_ns(row.invoked_ns) <= *period.end()
-                && row.returned_ns.is_none_or(|end_ns| file.notation.written_ns(end_ns) >= *period.start())
-        };
-        let rows =
-            self.rows(&file, |id| selected.as_ref().is_none_or(|ids| ids.contains(&id))).filter(is_in_period);
-        let text = self.table(rows, &context, &[], &[])?;
-        if text.is_empty() && args.around.is_some() {
-            say("no operation was in progress at that time");
-        }
-        print(&text, 0)
+        let ids = HashSet::<u64>::from_iter(selection.ids());
+        print(&self.table(self.rows(&file, |id| ids.contains(&id)), &context, &[], &[])?, 0)
     }
 
     pub(super) fn counterexamples(&self) -> CommandResult {
@@ -141,6 +139,50 @@ impl<'a> View<'a> {
         print(&text, if analysis.verdict == Verdict::Unknown { Cause::Undecided.code() } else { 0 })
     }
 
+    /// Applies the filter and `--around`, and says how many operations are left.
+    fn select(
+        &self,
+        filter: &Filter,
+        entries: &[&dyn Entry],
+        file: &FileListing,
+        context: &HistoryContext,
+    ) -> Result<Selection, Failure> {
+        let period = self.period(&file.notation)?;
+        let mut selection = filter.select(entries, context).map_err(|error| {
+            usage_error(anyhow!("--where: {error}\nhint: `ordeal show --help` lists the fields"))
+        })?;
+        if self.args.filter.is_some() {
+            describe(&selection, entries.len(), filter, context);
+        }
+        if self.args.around.is_some() {
+            let written_ns = |time_ns| file.notation.written_ns(file.caveats.written_ns(time_ns));
+            selection.positions.retain(|&position| {
+                let facts = entries[position].facts();
+                written_ns(facts.invoked_ns) <= *period.end()
+                    && facts.returned_ns.is_none_or(|end_ns| written_ns(end_ns) >= *period.start())
+            });
+            if selection.positions.is_empty() {
+                say("no operation was in progress at that time");
+            }
+        }
+        Ok(selection)
+    }
+
+    fn counts(&self, selection: &Selection, context: &HistoryContext) -> Result<String, Failure> {
+        let mut by = Vec::new();
+        for dimension in &self.args.by {
+            if !by.contains(dimension) {
+                by.push(*dimension);
+            }
+        }
+        let all = selection.counts(&by, context);
+        let shown = &all[..all.len().min(self.limit())];
+        if self.args.json {
+            return json_lines(shown.iter().map(|count| counts::Line::new(count, &by)));
+        }
+        Ok(counts::aligned(shown, &by, &context.notation) + &rest_note(shown.len(), all.len() - shown.len()))
+    }
+
     /// Returns the times that `--around` and `--window` select.
     fn period(&self, notation: &Notation) -> Result<RangeInclusive<u64>, Failure> {
         let Some(around) = &self.args.around else { return Ok(0..=u64::MAX) };
@@ -188,8 +230,9 @@ impl<'a> View<'a> {
         let names = self.subject.run.as_ref().filter(|_| with_names).map(RunDir::names).unwrap_or_default();
         let named = |band: Band| Band { name: names.in_own_text(&band.name), ..band };
         let bands =
-            self.subject.spans.iter().map(Band::of_span).map(named).chain(Band::of_notes(notes)).collect();
-        HistoryContext { bands, names, origins: self.subject.origins(id_max), notation: notation.clone() }
+            Band::of_spans(&self.subject.spans).into_iter().map(named).chain(Band::of_notes(notes)).collect();
+        let origins = self.subject.origins(id_max);
+        HistoryContext { bands, names, origins, notation: notation.clone(), culprits: Culprits::default() }
     }
 
     fn overview(
@@ -244,7 +287,7 @@ impl<'a> View<'a> {
                 format!("  keys         {}: {}\n", keys.len(), busiest.join(", "))
             },
             ErrorCount::rows(errors, notation),
-            "--failing shows a counterexample; --where, --around and --limit list operations\n".to_owned(),
+            "--failing shows a counterexample; --where, --around and --limit list operations; --by counts them\n".to_owned(),
         ];
         print(&lines.concat(), 0)
     }
@@ -302,35 +345,50 @@ impl<'a> View<'a> {
             return json_lines(shown);
         }
         let text = aligned(&shown.collect::<Vec<_>>());
-        Ok(match rows.count() {
-            0 => text,
-            more => format!("{text}… and {more} more: --limit {} shows all\n", limit + more),
-        })
+        Ok(text + &rest_note(limit, rows.count()))
     }
 }
 
-/// Returns the ids that a filter selects, and says how many they are.
-fn select(
-    filter: &Filter,
-    entries: &[&dyn Entry],
-    context: &HistoryContext,
-) -> Result<HashSet<u64>, Failure> {
-    let Selection { ids, shortened: cut, functions, nodes } =
-        filter.select(entries, context).map_err(|error| {
-            usage_error(anyhow!("--where: {error}\nhint: `ordeal show --help` lists the fields"))
-        })?;
-    say(&format!("{} of {} match", ids.len(), counted(entries.len(), "operation")));
-    if cut > 0 {
+/// Returns the line below a table that has left rows out.
+fn rest_note(shown: usize, more: usize) -> String {
+    match more {
+        0 => String::new(),
+        _ => format!("… and {more} more: --limit {} shows all\n", shown + more),
+    }
+}
+
+/// Says how many of `total` operations a filter selects. Without any, it lists what the filter could have named.
+fn describe(selection: &Selection, total: usize, filter: &Filter, context: &HistoryContext) {
+    say(&format!("{} of {} match", selection.positions.len(), counted(total, "operation")));
+    if selection.shortened > 0 {
         say(&format!(
             "note: long values of {} were searched only in part; --json has more",
-            counted(cut, "operation")
+            counted(selection.shortened, "operation")
         ));
     }
-    if ids.is_empty() && !entries.is_empty() {
-        let list = |names: Vec<String>| printable(&shortened(&names.join(", "), HINT_CHARS));
-        let nodes =
-            if nodes.is_empty() { "names no nodes".to_owned() } else { format!("the nodes {}", list(nodes)) };
-        say(&format!("hint: the history has the functions {}, and {nodes}", list(functions)));
+    if !selection.positions.is_empty() || total == 0 {
+        return;
     }
-    Ok(ids)
+    let functions = listed("functions", selection.functions());
+    let nodes = Vec::from_iter(selection.nodes());
+    let nodes = if nodes.is_empty() { "names no nodes".to_owned() } else { listed("nodes", &nodes) };
+    say(&format!("hint: the history has {functions}, and {nodes}"));
+    if filter.has_faults() {
+        say(&format!(
+            "hint: it has {}",
+            listed("faults", &Vec::from_iter(context.bands.iter().map(Band::id)))
+        ));
+    }
+    if filter.has_anomalies() {
+        let kinds = Vec::from_iter(context.culprits.by_kind().map(|(kind, _)| kind));
+        say(&format!("hint: it has {}", listed("anomalies", &kinds)));
+    }
+}
+
+/// Returns a phrase such as `the nodes n1, n2` or `no faults`.
+fn listed(noun: &str, names: &[impl Borrow<str>]) -> String {
+    if names.is_empty() {
+        return format!("no {noun}");
+    }
+    format!("the {noun} {}", printable(&shortened(&names.join(", "), HINT_CHARS)))
 }

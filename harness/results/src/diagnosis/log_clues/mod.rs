@@ -8,20 +8,26 @@
 //! - from [passing runs](super::log_contrast), if the failing runs have it and those lack it.
 //!
 //! The score of a kind is that *contrast*, times the *interest* of its line that is nearest to the failure: what the line
-//! says, and when it came.
+//! says, and when it came. A line that only reports an injected error counts as far as that fault is a suspect.
+
+mod reaction;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::rc::Rc;
 use std::sync::Arc;
 
+use self::reaction::Reaction;
 use super::log_contrast::Contrast;
 use super::log_templates::{TEMPLATES_MAX, is_warning, message, message_template, weight};
 use super::mentions::{Mention, Subject};
-use crate::artifacts::{Diagnosis, Effect, FaultSpan, LogLine, RareLine, RunCounts, RunDir, spans};
+use crate::artifacts::{Diagnosis, Effect, Event, FaultSpan, LogLine, RareLine, RunCounts, RunDir, spans};
 use crate::verdict::histories::phase_ns;
 
 /// The lines that are reported.
 const LINES_MAX: usize = 8;
 const TEXT_CHARS_MAX: usize = 1_000;
+/// Each kind keeps a line in memory, so a longer one is cut.
+const SEARCHED_BYTES_MAX: usize = 4_096;
 /// The shortest window, and the shortest baseline from which a rate is derived.
 const SECOND_NS: u64 = 1_000_000_000;
 /// A line may arrive after the reply that it explains, above all on a busy machine.
@@ -43,6 +49,8 @@ const REPEATS_MAX: u64 = 3;
 const REPEATED_STEP_SCORE: f64 = 9.0;
 /// A kind that only the failing runs have gains up to this much, however plain its words are.
 const SEPARATION_SCORE: f64 = 6.0;
+/// A report of an injected error keeps this share of its score if its fault is only one of several suspects.
+const POSSIBLE_REACTION_SHARE: f64 = 0.25;
 /// Fewer words than this are shared by chance.
 const SHARED_WORDS_MIN: usize = 4;
 
@@ -57,23 +65,47 @@ pub(super) fn choose(
     if subject.is_of_audit {
         return choose_from_audit(diagnosis.until_ns, dir, &spans(&events));
     }
-    // A node may react to a suspect fault at once, long before the write.
-    let suspects_ns = diagnosis.suspects_ns.iter().copied();
-    let from_ns = diagnosis.from_ns.min(diagnosis.until_ns.saturating_sub(SECOND_NS));
-    // Data that is lost everywhere says nothing against the node that was asked for it.
-    let is_node_odd = diagnosis.effect != Some(Effect::Lost) && !diagnosis.observations.is_empty();
-    let failing = if is_node_odd { Vec::from_iter(subject.node.clone()) } else { subject.failed.clone() };
-    let search = Search {
-        subject,
-        peers: peers(dir, &failing),
-        failing,
-        clients_ns: phase_ns(&events, "clients").unwrap_or(0),
-        from_ns: suspects_ns.clone().fold(from_ns, u64::min),
-        until_ns: suspects_ns.fold(diagnosis.until_ns, u64::max),
-        faults: &spans(&events),
-        contrast,
-    };
+    let faults = spans(&events);
+    let search = Search { contrast, ..Search::new(diagnosis, subject, dir, &events, &faults) };
     search.clues(dir.log_lines(Vec::new()))
+}
+
+/// Like [`choose`] for several anomalies of one run, each with its subject. It reads the logs once.
+pub(super) fn choose_for_each(
+    diagnoses: &[Diagnosis],
+    subjects: &[Subject],
+    dir: &RunDir,
+) -> Vec<Vec<RareLine>> {
+    let events = dir.read_events().unwrap_or_default();
+    let faults = spans(&events);
+    let search = |(diagnosis, subject)| Search::new(diagnosis, subject, dir, &events, &faults);
+    clues_of_each(&Vec::from_iter(diagnoses.iter().zip(subjects).map(search)), dir.log_lines(Vec::new()))
+}
+
+/// Returns the lines that matter to each search among the `lines` of a run, which come in the order of their times.
+fn clues_of_each(searches: &[Search<'_>], lines: impl Iterator<Item = LogLine>) -> Vec<Vec<RareLine>> {
+    let mut templates = HashMap::<String, usize>::new();
+    let mut surveys = Vec::from_iter(searches.iter().map(Survey::new));
+    for mut line in lines {
+        let Some(node) = line.node.clone() else { continue };
+        if line.marks_start() {
+            for survey in &mut surveys {
+                survey.add_start(&node, line.at_ns);
+            }
+        } else if let Some(template) = message_template(&line)
+            && (templates.len() < TEMPLATES_MAX || templates.contains_key(&template))
+        {
+            let next = templates.len();
+            let kind = *templates.entry(template).or_insert(next);
+            line.text.truncate(line.text.floor_char_boundary(SEARCHED_BYTES_MAX));
+            line.text.shrink_to_fit();
+            let line = Rc::new(line);
+            for survey in &mut surveys {
+                survey.add(kind, &node, &line);
+            }
+        }
+    }
+    surveys.iter().map(|survey| survey.clues(&templates)).collect()
 }
 
 /// Compares the audit's restart, on the disks as they were at `at_ns`, with the run's baseline. The restart has no place
@@ -91,6 +123,7 @@ fn choose_from_audit(at_ns: u64, dir: &RunDir, faults: &[FaultSpan]) -> Vec<Rare
         from_ns: at_ns,
         until_ns: at_ns,
         faults: &[],
+        suspects_ns: &[],
         contrast: None,
     };
     search.clues(baseline.chain(restart))
@@ -109,7 +142,18 @@ struct Search<'a> {
     until_ns: u64,
     /// All faults of the run.
     faults: &'a [FaultSpan],
+    /// When the suspects among them began.
+    suspects_ns: &'a [u64],
     contrast: Option<&'a Contrast>,
+}
+
+/// The lines that one search has seen.
+struct Survey<'s, 'a> {
+    search: &'s Search<'a>,
+    baseline_ns: u64,
+    /// By the number of their template.
+    kinds: Vec<Kind<'a>>,
+    restarts: Restarts,
 }
 
 /// The lines of one template.
@@ -129,13 +173,14 @@ struct Tally {
     baseline: u64,
     later: u64,
     /// The last line of the baseline, as long as each has closely followed an equal one.
-    repeated: Option<LogLine>,
+    repeated: Option<Rc<LogLine>>,
 }
 
 /// The line that stands for its kind.
 struct Example<'a> {
-    line: LogLine,
+    line: Rc<LogLine>,
     mention: Option<Mention<'a>>,
+    reaction: Reaction,
 }
 
 /// How often each node has started again between the baseline and the failure.
@@ -146,26 +191,32 @@ struct Ranked {
     clue: RareLine,
 }
 
-impl<'a> Search<'a> {
-    /// Returns the lines that matter among the `lines` of a run, which come in the order of their times.
-    fn clues(&self, lines: impl Iterator<Item = LogLine>) -> Vec<RareLine> {
-        let mut kinds = HashMap::<String, Kind<'a>>::new();
-        let mut restarts = Restarts::new();
-        let baseline_ns = self.baseline_ns();
-        for line in lines {
-            let Some(node) = line.node.clone() else { continue };
-            if line.marks_start() && line.at_ns.is_some_and(|ns| (baseline_ns..=self.until_ns).contains(&ns))
-            {
-                *restarts.entry(node).or_default() += 1;
-            } else if let Some(template) = message_template(&line)
-                && (kinds.len() < TEMPLATES_MAX || kinds.contains_key(&template))
-            {
-                self.add(kinds.entry(template).or_default(), node, line, baseline_ns);
-            }
+impl<'s, 'a> Survey<'s, 'a> {
+    fn new(search: &'s Search<'a>) -> Self {
+        Survey { search, baseline_ns: search.baseline_ns(), kinds: Vec::new(), restarts: Restarts::new() }
+    }
+
+    fn add_start(&mut self, node: &Arc<str>, at_ns: Option<u64>) {
+        if at_ns.is_some_and(|ns| (self.baseline_ns..=self.search.until_ns).contains(&ns)) {
+            *self.restarts.entry(Arc::clone(node)).or_default() += 1;
         }
-        let mut ranked = Vec::from_iter(self.repeated_step(&kinds));
-        for (template, kind) in &kinds {
-            ranked.extend(self.rank(template, kind, &restarts));
+    }
+
+    /// `kind` is the number of the line's template. A new template has the next one.
+    fn add(&mut self, kind: usize, writer: &Arc<str>, line: &Rc<LogLine>) {
+        if kind == self.kinds.len() {
+            self.kinds.push(Kind::default());
+        }
+        self.search.add(&mut self.kinds[kind], writer, line, self.baseline_ns);
+    }
+
+    /// Returns the lines that matter, given the number of each template.
+    fn clues(&self, templates: &HashMap<String, usize>) -> Vec<RareLine> {
+        let kinds =
+            Vec::from_iter(templates.iter().map(|(template, &kind)| (template.as_str(), &self.kinds[kind])));
+        let mut ranked = Vec::from_iter(self.search.repeated_step(&kinds));
+        for (template, kind) in kinds {
+            ranked.extend(self.search.rank(template, kind, &self.restarts));
         }
         // Of equals, the later one is nearer to the failure.
         let order =
@@ -188,6 +239,39 @@ impl<'a> Search<'a> {
         }
         chosen
     }
+}
+
+impl<'a> Search<'a> {
+    fn new(
+        diagnosis: &'a Diagnosis,
+        subject: &'a Subject,
+        dir: &RunDir,
+        events: &[Event],
+        faults: &'a [FaultSpan],
+    ) -> Search<'a> {
+        // A node may react to a suspect fault at once, long before the write.
+        let suspects_ns = diagnosis.suspects_ns.iter().copied();
+        let from_ns = diagnosis.from_ns.min(diagnosis.until_ns.saturating_sub(SECOND_NS));
+        // Data that is lost everywhere says nothing against the node that was asked for it.
+        let is_node_odd = diagnosis.effect != Some(Effect::Lost) && !diagnosis.observations.is_empty();
+        let failing = if is_node_odd { Vec::from_iter(subject.node.clone()) } else { subject.failed.clone() };
+        Search {
+            subject,
+            peers: peers(dir, &failing),
+            failing,
+            clients_ns: phase_ns(events, "clients").unwrap_or(0),
+            from_ns: suspects_ns.clone().fold(from_ns, u64::min),
+            until_ns: suspects_ns.fold(diagnosis.until_ns, u64::max),
+            faults,
+            suspects_ns: &diagnosis.suspects_ns,
+            contrast: None,
+        }
+    }
+
+    /// Returns the lines that matter among the `lines` of a run, which come in the order of their times.
+    fn clues(&self, lines: impl Iterator<Item = LogLine>) -> Vec<RareLine> {
+        clues_of_each(std::slice::from_ref(self), lines).swap_remove(0)
+    }
 
     /// Returns when the baseline ends: at the first fault, or else at the window. The first start always belongs to it.
     fn baseline_ns(&self) -> u64 {
@@ -195,33 +279,36 @@ impl<'a> Search<'a> {
         first_ns.unwrap_or(self.from_ns.max(self.clients_ns.min(self.until_ns)))
     }
 
-    fn add(&self, kind: &mut Kind<'a>, writer: Arc<str>, mut line: LogLine, baseline_ns: u64) {
+    fn add(&self, kind: &mut Kind<'a>, writer: &Arc<str>, line: &Rc<LogLine>, baseline_ns: u64) {
         kind.count += 1;
         if line.at_ns > Some(self.until_ns.saturating_add(LOG_DELAY_NS)) {
             return;
         }
         kind.first_ns = kind.first_ns.or(line.at_ns);
-        let mention = self.subject.find_in(&line.text).or_else(|| self.subject.find_node_in(&line));
-        if let Some((end, _)) = line.text.char_indices().nth(TEXT_CHARS_MAX) {
-            line.text.truncate(end);
-            line.text.shrink_to_fit();
-        }
+        let mention = self.subject.find_in(&line.text).or_else(|| self.subject.find_node_in(line));
 
         // Why a node is stuck is often known only to the peers that turn it away.
-        let node = if let Some(Mention::Node(node)) = mention { node.into() } else { writer };
+        let node = if let Some(Mention::Node(node)) = mention { node.into() } else { Arc::clone(writer) };
         let tally = kind.nodes.entry(node).or_default();
         if line.at_ns.is_some_and(|at_ns| at_ns < baseline_ns) {
-            tally.add_to_baseline(&line);
+            tally.add_to_baseline(line);
         } else {
             tally.later += 1;
         }
 
         // The example is the last of the lines that have most to do with the subject.
-        let merit = |Example { line, mention }: &Example<'a>| {
+        let merit = |Example { line, mention, reaction }: &Example<'a>| {
             let is_own = line.node.as_deref() == self.subject.node.as_deref();
-            (*mention, line.at_ns <= Some(self.until_ns), self.is_in_window(line), is_own)
+            (
+                *mention,
+                *reaction != Reaction::Unrelated,
+                line.at_ns <= Some(self.until_ns),
+                self.is_in_window(line),
+                is_own,
+            )
         };
-        let example = Example { line, mention };
+        let reaction = Reaction::of(line, self.faults, self.suspects_ns, self.from_ns);
+        let example = Example { line: Rc::clone(line), mention, reaction };
         if kind.example.as_ref().is_none_or(|old| merit(&example) >= merit(old)) {
             kind.example = Some(example);
         }
@@ -247,7 +334,7 @@ impl<'a> Search<'a> {
             return None;
         }
         let clue = RareLine {
-            line: example.line.clone(),
+            line: shortened(&example.line),
             count: kind.count,
             mentions: example.mention.map(|mention| mention.term().to_owned()),
             first_after: self.first_after(kind, example),
@@ -255,7 +342,19 @@ impl<'a> Search<'a> {
             on_peers: (excess >= 0.5 && !self.peers.is_empty()).then_some(on_peers),
             runs,
         };
-        let score = contrast * self.interest(example) + SEPARATION_SCORE * runs.map_or(0.0, separation);
+        let separation = runs.map_or(0.0, separation);
+        let share = match example.reaction {
+            // The line may say what became of the data, and other runs may show that the fault matters after all.
+            _ if matches!(example.mention, Some(Mention::Key(_) | Mention::Value(_)))
+                || separation >= 0.5 =>
+            {
+                1.0
+            }
+            Reaction::Unrelated => return None,
+            Reaction::Possible => POSSIBLE_REACTION_SHARE,
+            Reaction::None | Reaction::Related => 1.0,
+        };
+        let score = share * contrast * self.interest(example) + SEPARATION_SCORE * separation;
         Some(Ranked { score, clue })
     }
 
@@ -275,7 +374,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns how much a reader would make of a line, which is at least 1.
-    fn interest(&self, Example { line, mention }: &Example<'_>) -> f64 {
+    fn interest(&self, Example { line, mention, .. }: &Example<'_>) -> f64 {
         let mut interest = 2.0 + weight(&line.text);
         if is_warning(&line.text) {
             interest += 2.0;
@@ -310,7 +409,7 @@ impl<'a> Search<'a> {
     /// Compares the failing node with its peers within the baseline. All were treated alike then, so even a step that
     /// it took twice and a peer once counts. A fault may only expose what such a start has broken. Of several steps, the
     /// last says where the repetition ended.
-    fn repeated_step(&self, kinds: &HashMap<String, Kind<'_>>) -> Option<Ranked> {
+    fn repeated_step(&self, kinds: &[(&str, &Kind<'_>)]) -> Option<Ranked> {
         let node = self.failing.first()?;
         let mut steps = Vec::new();
         for (template, kind) in kinds {
@@ -322,7 +421,7 @@ impl<'a> Search<'a> {
                 && self.peers.iter().any(has_one)
             {
                 steps.push(RareLine {
-                    line: line.clone(),
+                    line: shortened(line),
                     count: kind.count,
                     mentions: None,
                     first_after: None,
@@ -358,14 +457,19 @@ impl Kind<'_> {
 }
 
 impl Tally {
-    fn add_to_baseline(&mut self, line: &LogLine) {
+    fn add_to_baseline(&mut self, line: &Rc<LogLine>) {
         let is_repetition = self.repeated.as_ref().is_some_and(|last| {
             last.distance(line).is_some_and(|lines| lines <= REPEAT_LINES_MAX)
                 && message(&last.text) == message(&line.text)
         });
-        self.repeated = (self.baseline == 0 || is_repetition).then(|| line.clone());
+        self.repeated = (self.baseline == 0 || is_repetition).then(|| Rc::clone(line));
         self.baseline += 1;
     }
+}
+
+/// Returns a line as a diagnosis stores it.
+fn shortened(line: &LogLine) -> LogLine {
+    LogLine { text: line.text.chars().take(TEXT_CHARS_MAX).collect(), node: line.node.clone(), ..*line }
 }
 
 /// Returns the nodes that share a role with the first of the `failing` ones, and have not failed.

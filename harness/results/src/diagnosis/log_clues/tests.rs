@@ -14,12 +14,20 @@ struct Case {
     subject: Subject,
     failing: Vec<String>,
     contrast: Option<Contrast>,
+    faults: Vec<FaultSpan>,
+    suspects_ns: Vec<u64>,
 }
 
 impl Case {
     /// n1 has missed a value of `q1`, which is lost.
     fn lost() -> Case {
-        Case { subject: Subject::new(["q1".to_owned()], [], Some("n1")), failing: Vec::new(), contrast: None }
+        Case {
+            subject: Subject::new(["q1".to_owned()], [], Some("n1")),
+            failing: Vec::new(),
+            contrast: None,
+            faults: vec![span(FaultKind::Kill, "kill n2", 3_000, 3_500)],
+            suspects_ns: Vec::new(),
+        }
     }
 
     /// These nodes have not recovered.
@@ -31,7 +39,7 @@ impl Case {
         let dir = tempfile::tempdir().unwrap();
         let problems = Vec::from_iter(nodes.iter().map(problem));
         let subject = Subject::of_problems(&problems, &RunDir::new(dir.path().to_owned()));
-        Case { failing: subject.failed.clone(), subject, contrast: None }
+        Case { failing: subject.failed.clone(), subject, ..Case::lost() }
     }
 
     /// `text` gets the number of the line, which is even for n1.
@@ -50,7 +58,8 @@ impl Case {
             clients_ns: 0,
             from_ns: 4_000 * MS,
             until_ns: 7_000 * MS,
-            faults: &[span(FaultKind::Kill, "kill n2", 3_000, 3_500)],
+            faults: &self.faults,
+            suspects_ns: &self.suspects_ns,
             contrast: self.contrast.as_ref(),
         };
         search.clues(lines)
@@ -165,4 +174,26 @@ fn a_failure_that_the_audit_found_is_explained_by_what_only_its_restart_logged()
     let found = choose(&Diagnosis { until_ns: 2_000 * MS, ..Diagnosis::default() }, &dir, &subject, None);
     assert_eq!(texts(&found), ["the log is too short"]);
     assert_eq!(found[0].line.node.as_deref(), Some("crash-state/n1"));
+}
+
+#[test]
+fn a_report_of_an_injected_error_counts_as_far_as_its_fault_is_a_suspect() {
+    const FULL: &str = "ERROR cannot write the log: No space left on device";
+    const ODD: &str = "skipping an entry of the log";
+    for (suspects_ms, full_at, expected) in [
+        (&[3_000][..], 410, &[ODD][..]),
+        (&[4_000], 410, &[FULL, ODD]),
+        (&[3_000, 4_000], 410, &[ODD, FULL]),
+        // Long after the fault, the node should have recovered.
+        (&[3_000], 690, &[FULL, ODD]),
+    ] {
+        let mut case = Case { suspects_ns: suspects_ms.iter().map(|ms| ms * MS).collect(), ..Case::lost() };
+        case.faults.push(span(FaultKind::Disk, "disk fault on n1 (full)", 4_000, 4_500));
+        let text = |at| match at {
+            _ if at == full_at => FULL,
+            551 => ODD,
+            _ => "served a request",
+        };
+        assert_eq!(texts(&case.clues(|at| text(at).to_owned())), expected, "{suspects_ms:?}, {full_at}");
+    }
 }

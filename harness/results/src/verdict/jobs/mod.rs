@@ -170,9 +170,11 @@ fn decide(record: &JobsRecord, jobs: &[Job<'_>], spans: &[FaultSpan]) -> JobsChe
     };
     if promise.allows_repeats() && !repeated.is_empty() {
         check.analysis.permitted.insert(REPEATED, repeated.len());
+        check.analysis.permitted_culprits.insert(REPEATED, submissions(jobs, &repeated));
     }
     if promise.allows_loss() && end == Some(WaitEnd::Idle) && !missing.is_empty() {
         check.analysis.permitted.insert(LOST, missing.len());
+        check.analysis.permitted_culprits.insert(LOST, submissions(jobs, &missing));
     }
     check
 }
@@ -184,6 +186,11 @@ fn stuck_from(jobs: &[Job<'_>], spans: &[FaultSpan]) -> Option<usize> {
         spans.iter().map(|span| span.undone_ns().unwrap_or(span.verified_ns())).max().unwrap_or(0);
     let waiting = Vec::from_iter(jobs[from..].iter().filter(|job| job.is_accepted()));
     (waiting.len() >= STUCK_JOBS_MIN && waiting.last()?.submit.invoked_ns >= healed_ns).then_some(from)
+}
+
+/// Returns the ids of the operations that submitted the jobs at these positions.
+fn submissions(jobs: &[Job<'_>], positions: &[usize]) -> Vec<u64> {
+    positions.iter().map(|&position| jobs[position].submit.id).collect()
 }
 
 fn violated(findings: &[Finding], explainer: &Explainer<'_>) -> JobsCheck {
@@ -201,6 +208,7 @@ fn violated(findings: &[Finding], explainer: &Explainer<'_>) -> JobsCheck {
         }
         let mut violation = Violation::new(finding.kind, explained.sentence, explained.operations);
         violation.count = finding.jobs.len();
+        violation.culprits = submissions(explainer.jobs, &finding.jobs);
         analysis.violations.push(violation);
     }
     JobsCheck { analysis, window }
