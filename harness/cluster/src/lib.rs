@@ -389,7 +389,7 @@ impl fmt::Display for Action {
             }
             Action::Add { node } => write!(f, "add {node}"),
             Action::Remove { node } => write!(f, "remove {node}"),
-            Action::Transfer { group, to } => write!(f, "transfer g{group} to {to}"),
+            Action::Transfer { to, .. } => write!(f, "transfer to {to}"),
             Action::MoveShard { shard, steps } => write!(f, "move s{shard} +{steps}"),
             Action::Settle { shard } => write!(f, "settle s{shard}"),
             Action::Leave { group } => write!(f, "g{group} leaves"),

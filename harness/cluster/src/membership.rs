@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use ordeal_base::threads::concurrently;
 use ordeal_client::wire::NodeId;
-use ordeal_system::{ClusterAdmin, Contact, Gauge, GroupView, Moving, NodeView, forget_own_groups, leaders};
+use ordeal_system::{
+    Capabilities, ClusterAdmin, Contact, Gauge, GroupView, Moving, NodeView, forget_own_groups, leaders,
+};
 
 use crate::environment::Environment;
 use crate::{Network, NodeState, Processes, Verification};
@@ -85,7 +87,7 @@ impl Membership {
         let votes = |group: &GroupView| group.voters.contains(&node) && !group.changing;
         let applied = self.env.now_ns();
         self.seen(|views| {
-            let proof = by_leaders(views, |group| {
+            let proof = by_leaders(views, &self.env.system.capabilities(), |group| {
                 ensure!(votes(group), "{node} does not vote");
                 Ok(())
             })?;
@@ -99,7 +101,7 @@ impl Membership {
         self.in_all_groups(|admin, contact, group| admin.remove(contact, group, node))?;
         let applied = self.env.now_ns();
         self.seen(|views| {
-            let proof = by_leaders(views, |group| {
+            let proof = by_leaders(views, &self.env.system.capabilities(), |group| {
                 ensure!(!group.changing && !group.voters.contains(&node), "{node} votes");
                 ensure!(!group.learners.contains(&node), "{node} is a learner");
                 Ok(())
@@ -109,20 +111,21 @@ impl Membership {
     }
 
     pub(crate) fn transfer(&self, group: u32, to: NodeId) -> Verification {
+        let name = self.env.system.capabilities().group_phrase(" ", group);
         let leader = |views: &BTreeMap<NodeId, NodeView>| {
-            leaders(views).get(&group).copied().with_context(|| format!("no node claims to lead g{group}"))
+            leaders(views).get(&group).copied().with_context(|| format!("no node claims to lead{name}"))
         };
         let (term, from) = leader(&self.views())?;
-        ensure!(from != to, "{to} leads g{group} already");
+        ensure!(from != to, "{to} leads{name} already");
         self.admin()?.transfer(&self.contact(), group, to).map_err(anyhow::Error::msg)?;
         let applied = self.env.now_ns();
         self.seen(|views| {
             let (new_term, leads) = leader(views)?;
             ensure!(
                 leads == to && (new_term > term || term == 0),
-                "{leads} leads g{group} in term {new_term}, not {to}"
+                "{leads} leads{name} in term {new_term}, not {to}"
             );
-            Ok((applied, format!("{to} leads g{group} in term {new_term}, as {from} did in term {term}")))
+            Ok((applied, format!("{to} leads{name} in term {new_term}, as {from} did in term {term}")))
         })
     }
 
@@ -163,10 +166,11 @@ impl Membership {
         let groups = groups_in(&self.views_of_shared_groups());
         ensure!(!groups.is_empty(), "no node reports any groups");
         let (admin, contact) = (self.admin()?, self.contact());
+        let capabilities = self.env.system.capabilities();
         for group in groups {
             change(admin, &contact, group)
                 .map_err(anyhow::Error::msg)
-                .with_context(|| format!("g{group}"))?;
+                .with_context(|| format!("the change{}", capabilities.group_phrase(" of ", group)))?;
         }
         Ok(())
     }
@@ -190,20 +194,21 @@ fn groups_in(views: &BTreeMap<NodeId, NodeView>) -> BTreeSet<u32> {
 /// Checks a condition on the leader of every group.
 fn by_leaders(
     views: &BTreeMap<NodeId, NodeView>,
+    capabilities: &Capabilities,
     so: impl Fn(&GroupView) -> anyhow::Result<()>,
 ) -> anyhow::Result<String> {
     let leaders = leaders(views);
     let mut proofs = Vec::new();
     for group in groups_in(views) {
-        let Some((term, leader)) = leaders.get(&group) else { bail!("no node claims to lead g{group}") };
+        let name = capabilities.group_phrase(" ", group);
+        let Some((term, leader)) = leaders.get(&group) else { bail!("no node claims to lead{name}") };
         let group_view = views
             .get(leader)
             .and_then(|view| view.groups.iter().find(|group_view| group_view.group == group));
-        let group_view = group_view.with_context(|| format!("{leader} does not know g{group}"))?;
-        so(group_view)
-            .with_context(|| format!("according to {leader}, the leader of g{group} in term {term}"))?;
+        let group_view = group_view.with_context(|| format!("{leader} does not know the group{name}"))?;
+        so(group_view).with_context(|| format!("according to {leader}, which leads{name} in term {term}"))?;
         let voters: Vec<String> = group_view.voters.iter().map(NodeId::to_string).collect();
-        proofs.push(format!("{leader} leads g{group} in term {term} with voters {}", voters.join(" ")));
+        proofs.push(format!("{leader} leads{name} in term {term} with voters {}", voters.join(" ")));
     }
     Ok(proofs.join(", "))
 }

@@ -95,6 +95,11 @@ impl Commands {
         read().context(COMMANDS)
     }
 
+    /// Reads those of a test with their secrets still masked, for a page.
+    pub(super) fn read_masked(dir: &Path) -> Option<Commands> {
+        serde_json::from_slice(&fs::read(dir.join(COMMANDS)).ok()?).ok()
+    }
+
     pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
         let masked = self.clone().changed(secrets::mask_setting);
         Ok(fs::write(dir.join(COMMANDS), serde_json::to_string_pretty(&masked)? + "\n")?)

@@ -71,7 +71,7 @@ use ordeal_output::progress::Screen;
 use ordeal_output::secrets;
 use ordeal_plan::flags::{self, FlagValue};
 use ordeal_plan::{Options, Settings};
-use ordeal_results::artifacts::{RunsDir, withheld};
+use ordeal_results::artifacts::{RunsDir, Start, withheld};
 use ordeal_system::System;
 
 pub use self::commands::{COMMANDS, Commands};
@@ -203,11 +203,15 @@ impl Program {
 pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     let (screen, interrupt) = (Screen::new(), Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?);
     let store = RunsDir::prepare(&store.join(CRASH_TESTS))?;
-    let dir = store.create_run(jiff::ZonedDateTime::now().datetime(), config.seed)?.path().to_owned();
+    let build = config.program.server().and_then(|server| server.system.build());
+    let now = jiff::ZonedDateTime::now();
+    let dir = store.create_run(now.datetime(), config.seed)?.path().to_owned();
     let _lock = lock(&dir);
     let mut summary = Summary::new(config, dir.clone());
+    Start::new(now.timestamp(), summary.system.clone(), build).write(&dir)?;
     let tested = record_and_search((config, &screen, &interrupt), &mut summary);
     screen.clear();
+    StoredTest::at(&dir).clear_progress();
     let note_limit = |limit: Limit| summary.note_undecided(limit::KIND, limit.reason, limit::HINT);
     let tested = tested.or_else(|error| error.downcast().map(note_limit));
     let share = || {
@@ -224,8 +228,10 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     match tested {
         // Error messages refer to the logs in the scratch directory.
         Err(error) if summary.findings.is_empty() && !interrupt.is_requested() => {
+            let error = name_outside(error, &config.outside);
+            StoredTest::at(&dir).note_error(&error);
             share();
-            return Err(name_outside(error, &config.outside));
+            return Err(error);
         }
         Err(error) if !interrupt.is_requested() => {
             screen.say(&format!("error: {}", ordeal_output::exit::explain(&error)));

@@ -1,14 +1,19 @@
-//! `report.html` of a crash test. It needs no script and no network.
+//! `report.html` of a crash test. Once the test has ended, it needs no script and no network.
+
+use std::path::Path;
 
 use maud::{Html, html};
 use ordeal_history::display::counted;
+use ordeal_report::live;
 use ordeal_report::markup::{self, Text};
 use ordeal_report::page::GENERATOR;
+use ordeal_results::artifacts::Start;
 
+use super::commands::Commands;
 use super::findings::Finding;
 use super::lanes;
 use super::stored::Timelines;
-use super::summary::Summary;
+use super::summary::{COMMAND_FACT, Summary};
 
 const FINDINGS_MAX: usize = 50;
 const NAMES_MAX: usize = 200;
@@ -20,10 +25,15 @@ pub(super) fn html(summary: &Summary, timelines: &Timelines) -> String {
         _ if summary.findings.is_empty() => "open-verdict",
         _ => "bad",
     };
+    let commands = command_facts(&summary.dir);
+    let mut facts = summary.facts();
+    // A terminal has only the start of one command.
+    facts.retain(|(name, _)| *name != COMMAND_FACT || commands.is_none());
     let body = html! {
         header class=(class) { h1 { (Text(&title)) } }
         dl {
-            @for (name, value) in summary.facts() {
+            @if let Some(commands) = commands { (commands) }
+            @for (name, value) in facts {
                 dt { (name) }
                 dd { (Text(value)) }
             }
@@ -56,7 +66,41 @@ pub(super) fn html(summary: &Summary, timelines: &Timelines) -> String {
         ))
         p.dim { "Also as " a href="result.json" { "JSON" } "." }
     };
-    markup::document(&title, &[Html::from_already_escaped_const(GENERATOR)], include_str!("page.css"), &body)
+    document(&title, &body)
+}
+
+/// Returns the page of a test that has no result. `note` is its error, or else its progress.
+pub(super) fn unfinished(dir: &Path, is_running: bool, note: Option<&str>) -> String {
+    let title = if is_running { "Crash test, running" } else { "Crash test, ended without a verdict" };
+    let usual =
+        if is_running { "It is recording the program." } else { "It was killed before it had a result." };
+    let body = html! {
+        header.open-verdict { h1 { (title) } }
+        @if is_running { (live::follower()) }
+        dl {
+            @if let Some(commands) = command_facts(dir) {
+                (commands)
+            } @else if let Some(start) = Start::read(dir) {
+                dt { "system" } dd { (Text(start.system)) }
+            }
+        }
+        pre { (Text(note.unwrap_or(usual))) }
+    };
+    document(title, &body)
+}
+
+fn document(title: &str, body: &Html) -> String {
+    markup::document(title, &[Html::from_already_escaped_const(GENERATOR)], include_str!("page.css"), body)
+}
+
+/// Lists the commands of a test, unless it is that of a server.
+fn command_facts(dir: &Path) -> Option<Html> {
+    let Commands { setup, run, check, .. } = Commands::read_masked(dir)?;
+    Some(html! {
+        @for (flag, command) in [("--setup", setup), ("--run", Some(run)), ("--check", Some(check))] {
+            @if let Some(command) = command { dt { (flag) } dd { code.command { (Text(command)) } } }
+        }
+    })
 }
 
 fn findings(findings: &[Finding], timelines: &Timelines) -> Html {

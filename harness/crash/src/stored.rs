@@ -4,7 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use ordeal_results::artifacts::{RunsDir, withheld};
+use ordeal_base::files;
+use ordeal_output::exit::explain;
+use ordeal_output::secrets;
+use ordeal_results::artifacts::{RunsDir, tail, withheld};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +19,10 @@ use super::{IMAGE_PARTS, SCRATCH, lock, page};
 /// The directory of a store that has its crash tests.
 pub const CRASH_TESTS: &str = "crash-tests";
 pub(super) const REPORT: &str = "report.html";
+/// How far a running test has come, and why one has ended without a result.
+const PROGRESS: &str = "progress.txt";
+const ERROR: &str = "error.txt";
+const NOTE_BYTES_MAX: u64 = 16 << 10;
 const TIMELINES: &str = "timelines.json";
 const TIMELINES_VERSION: u32 = 1;
 
@@ -114,11 +121,18 @@ impl StoredTest {
         }
     }
 
+    /// Returns the error that has ended it, if one has.
+    #[must_use]
+    pub fn error(&self) -> Option<String> {
+        self.read_note(ERROR)
+    }
+
     /// Reads its result, with the paths that it has now.
     pub fn summary(&self) -> anyhow::Result<Summary> {
         if let Some(state) = self.unfinished() {
+            let reason = self.error().map(|error| format!(": {error}")).unwrap_or_default();
             anyhow::bail!(
-                "crash test {} has no result: {state}\nhint: `ordeal list` shows the others",
+                "crash test {} has no result: {state}{reason}\nhint: `ordeal list` shows the others",
                 self.name()
             );
         }
@@ -131,6 +145,8 @@ impl StoredTest {
     pub fn report(&self, again: bool) -> anyhow::Result<PathBuf> {
         let path = self.dir.join(REPORT);
         if again || !path.exists() {
+            // The page of an unfinished test would not stay true.
+            self.summary()?;
             fs::write(&path, self.page()?).with_context(|| path.display().to_string())?;
         }
         Ok(path)
@@ -138,6 +154,10 @@ impl StoredTest {
 
     /// Draws its page.
     pub fn page(&self) -> anyhow::Result<String> {
+        if self.unfinished().is_some() {
+            let note = self.error().or_else(|| self.read_note(PROGRESS));
+            return Ok(page::unfinished(&self.dir, self.is_running(), note.as_deref()));
+        }
         let file = self.dir.join(TIMELINES);
         let timelines: Timelines = if file.exists() { read(&file)? } else { Timelines::default() };
         ensure!(
@@ -147,6 +167,28 @@ impl StoredTest {
             timelines.version
         );
         Ok(page::html(&self.summary()?, &timelines))
+    }
+
+    pub(super) fn note_progress(&self, text: &str) {
+        self.write_note(PROGRESS, text);
+    }
+
+    pub(super) fn clear_progress(&self) {
+        // A short test has none.
+        let _ = fs::remove_file(self.dir.join(PROGRESS));
+    }
+
+    pub(super) fn note_error(&self, error: &anyhow::Error) {
+        self.write_note(ERROR, &explain(error));
+    }
+
+    fn write_note(&self, name: &str, text: &str) {
+        // The terminal has the same text.
+        let _ = files::replace(&self.dir.join(name), secrets::mask(text).as_bytes(), files::ORDINARY);
+    }
+
+    fn read_note(&self, name: &str) -> Option<String> {
+        Some(String::from_utf8_lossy(&tail(&self.dir.join(name), NOTE_BYTES_MAX).ok()?).into_owned())
     }
 }
 

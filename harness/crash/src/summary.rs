@@ -26,6 +26,8 @@ const VERSION: u32 = 1;
 const FINDINGS_SHOWN: usize = 3;
 /// A test is weak if the server refused more than this part of the states.
 const REFUSED_DIVISOR: u64 = 4;
+/// The label under which a summary quotes `--run`.
+pub(super) const COMMAND_FACT: &str = "command";
 /// The `system` of a test that has no server.
 const COMMANDS_SYSTEM: &str = "commands";
 const NAMES_SHOWN: usize = 5;
@@ -296,7 +298,7 @@ impl Summary {
             true => vec![("system", format!("{system}, {disk} disk, workload {workload}, seed {seed}"))],
             false if self.is_recheck => Vec::new(),
             false => vec![
-                ("command", shortened(workload, COMMAND_CHARS_MAX)),
+                (COMMAND_FACT, shortened(workload, COMMAND_CHARS_MAX)),
                 ("disk", format!("{disk}, seed {seed}")),
             ],
         };

@@ -15,7 +15,7 @@ use super::recover::Recovery;
 use super::runner::Runner;
 use super::summary::Summary;
 use super::triage::Failure;
-use super::{Config, Program, limit};
+use super::{Config, Program, StoredTest, limit};
 use crate::restart::{Recovered, Restart};
 
 /// The number of images that are remembered. They are forgotten all at once.
@@ -195,13 +195,19 @@ impl<'a> Tester<'a> {
     }
 
     pub(super) fn show_progress(&self, summary: &mut Summary) {
-        let Summary { states, classes, .. } = summary;
-        states.seconds = self.since.elapsed().as_secs_f64();
+        let Summary { states, classes, findings, dir, .. } = summary;
+        let previous_seconds = std::mem::replace(&mut states.seconds, self.since.elapsed().as_secs_f64());
         states.per_second = states.tried as f64 / states.seconds;
-        self.screen.progress(|| {
+        let line = || {
             let (tried, seen) = (classes.seen - classes.untried.len(), classes.seen);
             format!("{} states tried, {} failed; {tried} of {seen} classes", states.tried, states.failed)
-        });
+        };
+        self.screen.progress(line);
+        // Once a second is enough for a page.
+        if states.seconds.ceil() > previous_seconds.ceil() {
+            let found = findings.iter().map(|finding| format!("found: {}\n", finding.problem.name));
+            StoredTest::at(dir).note_progress(&format!("{}\n{}", line(), String::from_iter(found)));
+        }
     }
 
     pub(super) fn restart<'b>(&self, recording: &'b Recording, crash: &Crash) -> Restart<'b> {

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use ordeal_base::text::one_line;
 use ordeal_lab::sandbox::exec::SELF;
-use ordeal_system::ExternalSystem;
 use ordeal_system::build::hash_files;
+use ordeal_system::{ExternalSystem, System};
 use serde::{Deserialize, Serialize};
 
 use super::config::Settings;
@@ -25,7 +25,7 @@ impl Build {
         let ordeal = format!("{}{hash}", env!("CARGO_PKG_VERSION"));
         let system = match system {
             // Each run reports that error.
-            Some(system) => system.build().unwrap_or_else(|_| "unknown".to_owned()),
+            Some(system) => system.build().unwrap_or_else(|| "unknown".to_owned()),
             None => hash_files(programs(settings)).unwrap_or_else(|| ordeal.clone()),
         };
         Build { label, system, ordeal }

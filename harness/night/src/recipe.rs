@@ -10,6 +10,7 @@ use ordeal_history::display::shell_word;
 use ordeal_lab::clocks::Speed;
 use ordeal_plan::{Options, Schedule};
 use ordeal_run::request::RunRequest;
+use ordeal_system::file::PRESETS;
 use serde::{Deserialize, Serialize};
 
 use super::config::Settings;
@@ -149,8 +150,14 @@ impl Recipe {
         Ok(self.with_request(Request::parse(self.crash_test.is_some(), &self.request)?))
     }
 
-    /// Returns the command for a shell. `schedule` is the path of its schedule, if it has one.
-    pub(super) fn command_line(&self, settings: &Settings, schedule: Option<&Path>) -> String {
+    /// Returns the command for a shell. `schedule` is the path of its schedule, if it has one. Given the `directory` of its
+    /// night, the command works in any other too.
+    pub(super) fn command_line(
+        &self,
+        settings: &Settings,
+        schedule: Option<&Path>,
+        directory: Option<&str>,
+    ) -> String {
         let mut flags = [settings.target.clone(), self.request.clone()].concat();
         // A crash test takes only a part of the target.
         if self.crash_test.is_some()
@@ -160,6 +167,20 @@ impl Recipe {
         }
         flags.extend(RunRequest { schedule: schedule.map(Path::to_owned), ..RunRequest::default() }.flags());
         let mut words = Vec::new();
+        if let Some(directory) = directory {
+            for flag in &mut flags {
+                if let Some(system) = flag.strip_prefix("--system=")
+                    && PRESETS.iter().all(|(preset, _)| *preset != system)
+                {
+                    *flag =
+                        format!("--system={}", Path::new(directory).join(system.trim_prefix("./")).display());
+                }
+            }
+            // The commands of a crash test find their files through `$ORDEAL_HERE`.
+            if self.crash_test.is_some() && flags.iter().any(|flag| flag.contains("ORDEAL_HERE")) {
+                words.push(format!("env -C {}", shell_word(directory)));
+            }
+        }
         if let Some(name) = &settings.mutant {
             words.push(format!("ORDEAL_MUTANT={}", shell_word(name)));
         }
@@ -232,6 +253,26 @@ mod tests {
     }
 
     #[test]
+    fn the_command_of_a_page_works_in_any_directory() {
+        let command = |target: &[&str], recipe: &Recipe| {
+            let settings = Settings {
+                target: target.iter().map(|flag| (*flag).to_owned()).collect(),
+                ..Settings::default()
+            };
+            recipe.command_line(&settings, None, Some("/my tests"))
+        };
+        assert_eq!(
+            command(&["--system=./db.toml"], &Recipe::default()),
+            "ordeal run '--system=/my tests/db.toml'"
+        );
+        assert_eq!(command(&["--system=/db.toml"], &Recipe::default()), "ordeal run --system=/db.toml");
+        assert_eq!(command(&["--system=etcd"], &Recipe::default()), "ordeal run --system=etcd");
+        let flags = ["--run=$ORDEAL_HERE/a", "--check=b"].map(String::from).to_vec();
+        let crash_test = Recipe { crash_test: Some("a".to_owned()), ..Recipe::of(flags) };
+        assert!(command(&[], &crash_test).starts_with("env -C '/my tests' ordeal crash-test "));
+    }
+
+    #[test]
     fn a_crash_test_gets_the_part_of_the_target_that_applies_to_it() {
         let settings = Settings {
             target: vec!["--system=redis".into(), "--strategy=aimed".into()],
@@ -239,7 +280,7 @@ mod tests {
         };
         let command = |flags: &[&str]| {
             let recipe = Recipe::of(flags.iter().map(|flag| (*flag).to_owned()).collect());
-            Recipe { crash_test: Some("a".to_owned()), ..recipe }.command_line(&settings, None)
+            Recipe { crash_test: Some("a".to_owned()), ..recipe }.command_line(&settings, None, None)
         };
         assert_eq!(
             command(&["--faults", "full,kill"]),

@@ -47,6 +47,9 @@ pub struct Record {
     /// Earlier releases did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build: Option<Build>,
+    /// The directory in which it was started, where the relative paths of its flags begin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) directory: Option<String>,
     pub state: State,
     pub(super) elapsed_ms: u64,
     /// Elapsed time summed over all jobs, and the parts of it with clients running and spent on triage.
@@ -237,6 +240,7 @@ impl Record {
             started_ms: now.as_millisecond().max(previous.map_or(0, |record| record.started_ms + 1)),
             settings,
             build: Some(build),
+            directory: std::env::current_dir().ok().and_then(|dir| dir.into_os_string().into_string().ok()),
             ..Record::default()
         }
     }

@@ -5,7 +5,8 @@
 //!   nights/ID.json      one record per night and shard
 //!   failures/ID-N/      run directories of the best failures, and of the canary
 //!   pages/ID.html       the report of each night
-//!   schedules/GROUP     the schedule that reproduces a group
+//!   schedules/GROUP     the newest schedule that reproduces a group
+//!   schedule-versions/  each schedule that a night has had for a group, which no later one replaces
 //!   memory.json         the crash points and events that runs have seen and struck
 //!   ledger.json         the sequences of steps that walks have covered
 //!   failed-start.txt    why the last shard that was to use the store could not start
@@ -24,6 +25,7 @@ use anyhow::{Context, bail, ensure};
 use ordeal_base::files;
 use ordeal_cluster::observe::memory::Memories;
 use ordeal_cluster::until;
+use ordeal_reproduce::names::group_id;
 use ordeal_results::artifacts;
 use ordeal_results::artifacts::{StoreError, withheld};
 use ordeal_search::LedgerFile;
@@ -38,20 +40,21 @@ pub const DEFAULT_STORE: &str = "ordeal-nightly";
 const LOCK: &str = "nightly.lock";
 /// A reader holds the lock for a moment, to see whether a night is running.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
-const NIGHTS: &str = "nights";
+pub(super) const NIGHTS: &str = "nights";
 const FAILED_START: &str = "failed-start.txt";
 /// The part of that file which a report quotes.
 const FAILED_START_BYTES_MAX: u64 = 1_000;
 pub const FAILURES: &str = "failures";
 pub const PAGES: &str = "pages";
 pub(super) const SCHEDULES: &str = "schedules";
+const SCHEDULE_VERSIONS: &str = "schedule-versions";
 pub const WORK: &str = "work";
 pub(super) const MEMORY: &str = "memory.json";
 pub(super) const LEDGER: &str = "ledger.json";
 pub const PAGE: &str = "index.html";
 pub(super) const JSON: &str = artifacts::NIGHT_REPORT;
 pub(super) const MARKDOWN: &str = "summary.md";
-const DIRECTORIES: [&str; 5] = [NIGHTS, PAGES, FAILURES, SCHEDULES, WORK];
+const DIRECTORIES: [&str; 6] = [NIGHTS, PAGES, FAILURES, SCHEDULES, SCHEDULE_VERSIONS, WORK];
 
 /// A store, locked for this process.
 pub struct NightsDir {
@@ -101,7 +104,22 @@ impl NightsDir {
     }
 
     pub(super) fn save(&self, record: &Record) -> anyhow::Result<()> {
-        write(&self.dir.join(NIGHTS).join(format!("{}.json", record.id)), &serde_json::to_string(record)?)
+        write(&self.dir.join(NIGHTS).join(format!("{}.json", record.id)), &serde_json::to_string(record)?)?;
+        self.save_schedules(record)
+    }
+
+    /// Writes the versions of schedules that the page of a record's night may name.
+    pub(super) fn save_schedules(&self, record: &Record) -> anyhow::Result<()> {
+        for (signature, group) in &record.groups {
+            let recipes = group.triage.iter().map(|triage| &triage.recipe).chain([&group.examples[0].recipe]);
+            for schedule in recipes.filter_map(|recipe| recipe.schedule.as_ref()) {
+                let path = self.dir.join(schedule_version(&group_id(signature), schedule));
+                if !path.exists() {
+                    write(&path, schedule)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn failure(&self, id: &str) -> PathBuf {
@@ -111,7 +129,8 @@ impl NightsDir {
     /// Deletes failures until the store fits. Returns the remaining size, without runs in progress. It exceeds
     /// `max_bytes` if only reports and schedules are left.
     pub(super) fn prune(&self, records: &[Record], max_bytes: u64) -> u64 {
-        let records_and_reports = [NIGHTS, PAGES, SCHEDULES, MEMORY, LEDGER, PAGE, JSON, MARKDOWN];
+        let records_and_reports =
+            [NIGHTS, PAGES, SCHEDULES, SCHEDULE_VERSIONS, MEMORY, LEDGER, PAGE, JSON, MARKDOWN];
         let report_bytes = records_and_reports.iter().map(|name| retention::size(&self.dir.join(name))).sum();
         retention::prune(&self.dir.join(FAILURES), report_bytes, records, max_bytes)
     }
@@ -158,6 +177,11 @@ impl NightsDir {
         // There is usually no such file.
         let _ = fs::remove_file(self.dir.join(FAILED_START));
     }
+}
+
+/// Returns the path within a store of one version of a group's schedule.
+pub(super) fn schedule_version(group_id: &str, schedule: &str) -> PathBuf {
+    Path::new(SCHEDULE_VERSIONS).join(format!("{group_id}-{:08x}", crc32fast::hash(schedule.as_bytes())))
 }
 
 pub fn is_store(dir: &Path) -> bool {

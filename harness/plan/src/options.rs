@@ -222,6 +222,15 @@ impl Options {
         }
     }
 
+    /// Removes the settings that only the built-in store has, if the options name another system.
+    #[must_use]
+    pub fn for_their_system(self) -> Options {
+        match self.system {
+            Some(_) => Options { groups: None, shards: None, read_level: None, ..self },
+            None => self,
+        }
+    }
+
     /// Returns the settings with these fault kinds, with the uniform strategy's defaults for absent values.
     #[must_use]
     pub fn settings_for(&self, seed: u64, faults: Vec<FaultKind>) -> Settings {

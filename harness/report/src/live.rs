@@ -13,7 +13,7 @@ use super::listing::Listing;
 use super::page::Heading;
 use super::table::Context;
 use super::timeline::{Mark, TimelineData};
-use super::{markup, script};
+use super::{markup, script, text};
 
 const FRAME: Html = Html::from_already_escaped_const(include_str!("frames/live.html"));
 const LINES_MAX: usize = 200;
@@ -27,6 +27,8 @@ struct Progress {
     phase: String,
     /// The faults that have not been healed.
     faults: Vec<String>,
+    /// The violations, crashes and failed recoveries so far, one per line.
+    problems: String,
     /// The last lines of the logs.
     log: Vec<String>,
 }
@@ -56,6 +58,16 @@ pub fn page(dir: &RunDir) -> anyhow::Result<String> {
     Ok(Heading::open(verdict, sentence).page(&name, &sections))
 }
 
+/// Returns the part of a page that keeps it up to date while its night or crash test is in progress. The page that takes its
+/// place at the end lacks this.
+pub fn follower() -> Html {
+    html! {
+        p #following .dim { "It is in progress, and this page follows it." }
+        noscript { p.dim { "Without JavaScript, reload the page for news." } }
+        (script::element(&[script::FOLLOW]))
+    }
+}
+
 /// Returns the data of the page as JSON.
 pub fn update(dir: &RunDir) -> anyhow::Result<String> {
     let (progress, history) = read(dir)?;
@@ -65,7 +77,9 @@ pub fn update(dir: &RunDir) -> anyhow::Result<String> {
 fn read(dir: &RunDir) -> anyhow::Result<(Progress, Value)> {
     let is_running = matches!(dir.state()?, RunState::Running);
     let names = dir.names();
-    let events = named_events(&names, &if dir.events().exists() { dir.read_events()? } else { Vec::new() });
+    let mut failures = if dir.events().exists() { dir.read_events()? } else { Vec::new() };
+    let events = named_events(&names, &failures);
+    failures.retain(|event| !matches!(event, Event::FaultMissed { .. } | Event::Interrupted { .. }));
     let faults = spans(&events);
     let mut lines = VecDeque::new();
     for line in dir.named_log_lines(Vec::new(), &names) {
@@ -80,6 +94,7 @@ fn read(dir: &RunDir) -> anyhow::Result<(Progress, Value)> {
         is_running,
         phase: phase.unwrap_or_default(),
         faults: faults.iter().filter(|it| it.undone_ns().is_none()).map(|it| it.name.clone()).collect(),
+        problems: text::named_incidents(&failures, &names),
         log: lines.iter().map(|line| ordeal_base::text::head(&line.to_string(), LINE_CHARS)).collect(),
     };
     let listing = Listing::of_run(dir)?;

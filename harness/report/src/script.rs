@@ -44,7 +44,9 @@ pub(super) const VIEWS: &[Module] = modules![
     "table.js"
 ];
 pub(super) const MESSAGES: &[Module] = modules!["messages.js"];
-pub(super) const LIVE: &[Module] = modules!["live.js"];
+pub(super) const LIVE: &[Module] = modules!["poll.js", "live.js"];
+/// It needs no other group.
+pub(super) const FOLLOW: &[Module] = modules!["dom.js", "poll.js", "follow.js"];
 /// Its files share one scope.
 pub(super) const TIMELINE: &[Module] = &[(
     "timeline",

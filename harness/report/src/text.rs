@@ -439,7 +439,7 @@ pub fn faults(spans: &[FaultSpan]) -> String {
     })
 }
 
-/// Formats crashes, failed recoveries, abandoned or unverified faults, and early stops, one per line.
+/// Formats crashes, failed recoveries, abandoned or unverified faults, early violations and stops, one per line.
 #[must_use]
 pub fn incidents(events: &[Event]) -> String {
     named_incidents(events, &NodeNames::default())
@@ -460,6 +460,7 @@ pub fn named_incidents(events: &[Event], names: &NodeNames) -> String {
             Event::NotRecovered { at_ns, reason, .. } => (at_ns, reason.replace('\n', " ")),
             Event::FaultMissed { at_ns, name, reason, .. } => (at_ns, format!("abandoned: {name}: {reason}")),
             Event::Stopped { stop } => (&stop.frozen_ns, format!("stopped at a violation: {stop}")),
+            Event::ViolationSeen { at_ns, kind } => (at_ns, format!("violation seen: {kind}")),
             Event::Interrupted { at_ns } => (at_ns, "interrupted".to_owned()),
             Event::Phase { .. }
             | Event::Leader { .. }

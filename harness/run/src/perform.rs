@@ -7,7 +7,6 @@ use std::sync::Arc;
 use anyhow::Context;
 use ordeal_base::latch::Latch;
 use ordeal_base::threads::Lock;
-use ordeal_base::units::millis;
 use ordeal_cluster::Cluster;
 use ordeal_history::Recorder;
 use ordeal_lab::Choice;
@@ -16,6 +15,7 @@ use ordeal_lab::machine::Outside;
 use ordeal_output::checks::Check;
 use ordeal_output::exit::Cause;
 use ordeal_output::interrupt::Interrupt;
+use ordeal_output::problem::signature::normalize;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_output::progress::Screen;
 use ordeal_plan::Settings;
@@ -120,7 +120,12 @@ impl Run<'_> {
                     cluster.supervisor().lost().iter().map(ToString::to_string).collect();
                 run.coverage.locked().excused_exits = excused_exits(cluster);
                 for violation in run.monitor.violations() {
-                    session.report(Problem::new(ProblemKind::Invariant, violation));
+                    // The signature does not depend on whether the system names its groups.
+                    let text = violation
+                        .replace(" g1 ", &(session.system.capabilities().group_phrase(" ", 1) + " "));
+                    session.report(
+                        Problem::new(ProblemKind::Invariant, text).with_symptom(&normalize(&violation)),
+                    );
                 }
                 result
             })
@@ -317,7 +322,7 @@ impl Run<'_> {
         };
         recovery::Check::begin(run, cluster, Some(clients), &give_up).sample_clients();
         JobWaits { run, cluster }.await_first(&give_up)?;
-        clients.outages.reset();
+        clients.forget_unanswered_write();
         session.phase("clients")?;
         if let Some(audit) = &run.audit {
             audit.begin(cluster, clients);
@@ -326,9 +331,6 @@ impl Run<'_> {
         if pending.is_none() {
             Healing { run, cluster }.await_recovery_under_load(load, stats, &give_up)?;
         }
-        let [reads, writes] = clients.outages.longest().map(|time| time.map(millis));
-        let mut coverage = run.coverage.locked();
-        (coverage.read_outage_ms, coverage.write_outage_ms) = (reads, writes);
         Ok(pending)
     }
 

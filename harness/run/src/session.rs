@@ -28,7 +28,7 @@ use ordeal_plan::{FaultKind, NodeNames, Plan};
 use ordeal_report as report;
 use ordeal_report::quick_unknowns::name_unrecognized_error;
 use ordeal_results::artifacts::{
-    Coverage, Event, EventLog, RunDir, RunResult, RunsDir, Warning, named_problem, spans, withheld,
+    Coverage, Event, EventLog, RunDir, RunResult, RunsDir, Start, Warning, named_problem, spans, withheld,
 };
 use ordeal_results::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
 use ordeal_results::verdict::{RunFacts, conclude, dead_threads, histories, speed};
@@ -79,7 +79,10 @@ impl<'a> Session<'a> {
         stop: &'a Latch,
     ) -> anyhow::Result<Self> {
         let seed = plan.settings.seed;
-        let dir = RunsDir::prepare(store)?.create_run(jiff::ZonedDateTime::now().datetime(), seed)?;
+        let build = system.build();
+        let now = jiff::ZonedDateTime::now();
+        let dir = RunsDir::prepare(store)?.create_run(now.datetime(), seed)?;
+        Start::new(now.timestamp(), system.name(), build).write(dir.path())?;
         if !workloads.is_empty() {
             dir.write_workload(&histories::record_of(workloads))?;
         }

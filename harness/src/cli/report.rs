@@ -58,6 +58,13 @@ pub struct ReportArgs {
 }
 
 pub(super) fn execute(args: &ReportArgs) -> CommandResult {
+    if let Some(run) = run_around(Path::new(&args.run))
+        && run.history().file_name() == Path::new(&args.run).file_name()
+        && args.output.is_none()
+        && !args.history.is_custom()
+    {
+        return execute_run(args, &run, true);
+    }
     if is_history(&args.run) || args.history.is_custom() {
         return execute_file(args);
     }
@@ -84,9 +91,13 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
             args.run
         )));
     }
-    let original = run?;
+    execute_run(args, &run?, args.original)
+}
+
+/// Presents the report of a run, or that of its shrunk run unless `is_original`.
+fn execute_run(args: &ReportArgs, original: &RunDir, is_original: bool) -> CommandResult {
     let run = match original.shrunk_run() {
-        Some(shrunk) if !args.original => {
+        Some(shrunk) if !is_original => {
             say("note: this is the report of the shrunk run; --original takes that of the run itself");
             shrunk.dir
         }
@@ -99,7 +110,7 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
         let _ = repeat::relocate(run.path(), run.path());
     }
     // A report that was drawn again has lost its link. It can be read without one.
-    let _ = shrunk::link_reports(&original);
+    let _ = shrunk::link_reports(original);
     present(args, &run.report())
 }
 
@@ -107,6 +118,12 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
 fn execute_file(args: &ReportArgs) -> CommandResult {
     let file = Path::new(if stream(&args.run).is_some() { "" } else { &args.run });
     let output = args.output.clone().unwrap_or_else(|| file.with_file_name("report.html"));
+    if run_around(&output).is_some_and(|run| run.report().file_name() == output.file_name()) {
+        return Err(usage_error(anyhow::anyhow!(
+            "{} is the report of a run, which has more than its history\nhint: name another file with -o",
+            output.display()
+        )));
+    }
     if output.exists() && !args.again && args.output.is_none() {
         return Err(usage_error(anyhow::anyhow!(
             "{} already exists\nhint: replace it with --again, or name another file with -o",
@@ -128,6 +145,13 @@ fn execute_file(args: &ReportArgs) -> CommandResult {
     let write_error = |error| set_up_error(anyhow::anyhow!("{}: {error}\n{hint}", output.display()));
     write_atomically(&output, |part| std::fs::write(part, page).map_err(write_error))?;
     present(args, &output)
+}
+
+/// Returns the run whose directory has this file, which need not exist.
+fn run_around(file: &Path) -> Option<RunDir> {
+    let dir = file.parent()?;
+    let run = RunDir::new(if dir.is_empty() { ".".into() } else { dir.to_owned() });
+    run.read_plan().ok().map(|_| run)
 }
 
 /// Whether `output` is a file other than a report, such as the history itself.

@@ -1,4 +1,4 @@
-//! Identifies the build of a system, so that a night can tell which one a failure came with.
+//! Identifies the build of a system, so that a comparison or a night can tell which one a failure came with.
 
 use std::collections::BTreeSet;
 use std::fs::File;

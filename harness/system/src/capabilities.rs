@@ -180,6 +180,11 @@ impl Capabilities {
     pub fn process_count(&self, node: NodeId) -> usize {
         self.process_counts.get(&node).copied().unwrap_or(1)
     }
+
+    /// Returns `prefix` and the name of a group, as in ` of g1`. It is empty for the sole group of a system that has no others.
+    pub fn group_phrase(&self, prefix: &str, group: u32) -> String {
+        if self.creates_groups || group != 1 { format!("{prefix}g{group}") } else { String::new() }
+    }
 }
 
 impl Default for Capabilities {

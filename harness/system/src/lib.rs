@@ -62,6 +62,11 @@ pub trait System: Send + Sync {
     /// Returns the name and version, for reports.
     fn name(&self) -> String;
 
+    /// Returns a text that changes whenever the code under test does, such as a commit or a hash.
+    fn build(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the command that runs a node in the foreground. The cluster sets its namespace and captures
     /// its output.
     fn command(&self, place: &Place) -> Command;

@@ -17,6 +17,7 @@ use ordeal_history::display::shell_word;
 use ordeal_lab::router::{Fields, Origin, Reply, Request, Router, RouterConfig};
 use serde_json::{Value, json};
 
+use super::build::hash_files;
 use super::{Capabilities, ClientSetup, NodeView, Place, System, SystemClient};
 
 /// How long a node may take to answer a message of its start-up. While nodes start together on a busy
@@ -112,6 +113,12 @@ impl MaelstromSystem {
 impl System for MaelstromSystem {
     fn name(&self) -> String {
         format!("Maelstrom node {}", printable(&self.bin.display().to_string()))
+    }
+
+    fn build(&self) -> Option<String> {
+        hash_files(
+            self.args.iter().map(PathBuf::from).filter(|path| path.is_absolute()).chain([self.bin.clone()]),
+        )
     }
 
     fn command(&self, place: &Place) -> Command {

@@ -33,7 +33,6 @@ mod markers;
 pub mod masking;
 mod objects;
 mod observers;
-mod outages;
 pub mod own_check;
 mod pacer;
 mod padding;

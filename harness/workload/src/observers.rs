@@ -1,7 +1,7 @@
 //! Client roles, and the handle through which the nemesis steers clients and reads their results.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,6 @@ use ordeal_system::op::{Completion, Op};
 
 use super::level::{Demand, Level};
 use super::markers::Markers;
-use super::outages::Outages;
 use super::pacer::{Pacer, Rationing};
 use super::progress::Progress;
 use super::relay::{Relay, ReplyLoss};
@@ -57,7 +56,7 @@ pub struct Observers {
     pub(super) writes: AtomicU64,
     pub(super) tally: Arc<Tally>,
     pub traffic: Traffic,
-    pub outages: Outages,
+    has_unanswered_write: AtomicBool,
     pub progress: Mutex<Progress>,
     pub pause: Arc<Pause>,
     pub markers: Arc<Mutex<Markers>>,
@@ -157,12 +156,22 @@ impl Observers {
         self.level.locked().of(role)
     }
 
+    /// Returns whether a write has been sent since the last one that succeeded.
+    pub fn has_unanswered_write(&self) -> bool {
+        self.has_unanswered_write.load(Ordering::Relaxed)
+    }
+
+    pub fn forget_unanswered_write(&self) {
+        self.has_unanswered_write.store(false, Ordering::Relaxed);
+    }
+
     fn change_level<T>(&self, change: impl FnOnce(&mut Level) -> T) -> T {
         let mut level = self.level.locked();
         let result = change(&mut level);
         self.pacers.iter().for_each(|(role, pacer)| pacer.set_paused(level.of(*role) == LoadLevel::Silence));
         if level.load != LoadLevel::Full {
-            self.outages.interrupt();
+            // The clients may stop asking.
+            self.forget_unanswered_write();
         }
         result
     }
@@ -195,7 +204,7 @@ impl Observers {
 
     /// Counts an operation of a client that is pinned to `node`.
     pub(super) fn note_sent(&self, client: usize, op: &Op, node: Option<NodeId>) {
-        self.outages.note_sent(op.is_write());
+        self.has_unanswered_write.fetch_or(op.is_write(), Ordering::Relaxed);
         self.witness.get().inspect(|witness| witness.note_sent(op));
         let Some((node, counts)) = node.and_then(|node| self.nodes.get_key_value(&node)) else { return };
         if !op.is_write() {
@@ -213,8 +222,8 @@ impl Observers {
         node: Option<NodeId>,
     ) {
         self.witness.get().inspect(|witness| witness.note_completed(op, completion));
-        if completion.is_ok() {
-            self.outages.note_success(op.has_written(completion));
+        if completion.is_ok() && op.has_written(completion) {
+            self.forget_unanswered_write();
         }
         if self.throttle.is_some() && op.is_write() {
             self.traffic.note_ended(client, completion.is_ok());
@@ -266,7 +275,7 @@ impl Observers {
             writes: AtomicU64::new(0),
             tally: Arc::default(),
             traffic: Traffic::default(),
-            outages: Outages::default(),
+            has_unanswered_write: AtomicBool::new(false),
             progress: Mutex::default(),
             pause: Arc::default(),
             markers: Arc::clone(&part.setup.markers),

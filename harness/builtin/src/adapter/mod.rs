@@ -22,6 +22,7 @@ use ordeal_client::wire::{
 use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError, Prefer, Written};
 use ordeal_history::{Answer, Call, Claim, Outcome, Value, Version};
 use ordeal_output::secrets::Foreign;
+use ordeal_system::build::hash_files;
 use ordeal_system::{
     Administrator, Capabilities, ClientSetup, ClusterAdmin, Contact, Copies, Diagnostic, Feature, Flood,
     GroupView, KeyValueClient, Moving, NodeAccess, NodeView, Place, Routing, System, SystemClient, Unmoved,
@@ -72,6 +73,10 @@ impl System for OrdealSystem {
     fn name(&self) -> String {
         let exe = &self.options.exe;
         format!("ordeal {} ({})", env!("CARGO_PKG_VERSION"), exe.display())
+    }
+
+    fn build(&self) -> Option<String> {
+        hash_files([self.options.exe.clone()])
     }
 
     fn command(&self, place: &Place) -> Command {

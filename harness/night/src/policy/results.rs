@@ -393,7 +393,10 @@ impl<'a> JobEnd<'a> {
         }
         for text in &details.warnings {
             let recipe = self.job.task.recipe_as_run().stored();
-            let command = recipe.schedule.is_none().then(|| recipe.command_line(&tonight.settings, None));
+            let command = recipe
+                .schedule
+                .is_none()
+                .then(|| recipe.command_line(&tonight.settings, None, tonight.directory.as_deref()));
             tonight.add_warning(text, command);
         }
     }

@@ -140,7 +140,7 @@ impl Finding {
         let evidence = absence.map(|absence| format!(" ({})", absence.sentence())).unwrap_or_default();
         Change {
             title: self.status.to_string(),
-            text: format!("{}{evidence}", self.signature),
+            text: format!("{}{evidence}", self.title),
             group: Some(&self.id),
         }
     }

@@ -4,24 +4,34 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::contrast;
+use ordeal_base::text::{head, one_line};
 use ordeal_history::display::{counted, shell_word};
+use ordeal_output::problem::fatal_line::{self, Ending};
+use ordeal_output::problem::signature::normalize;
 use ordeal_results::artifacts::{RealTimeReplay, RunDir, SHRUNK_RUN};
+use ordeal_results::diagnosis::log_templates;
 use serde::Serialize;
 
 use super::changes::{Absence, Builds};
 use super::{NIGHTS_MAX, date, duration, plural};
 use crate::record::{self, Example, Record};
-use crate::store::{FAILURES, SCHEDULES};
+use crate::store::{FAILURES, SCHEDULES, schedule_version};
 use crate::trend::Trend;
 use ordeal_reproduce::child::STDERR;
 use ordeal_reproduce::names::{group_id, is_name_of};
 use ordeal_reproduce::shrink::Rate;
+
+/// Stands for a word of a signature that varies.
+const MASK: char = '#';
+const TITLE_CHARS_MAX: usize = 200;
 
 /// A group of failures over all nights.
 #[derive(Debug, Serialize)]
 pub(super) struct Finding {
     pub(super) id: String,
     pub(super) signature: String,
+    /// The signature, with the words of an example where that has masks.
+    pub(super) title: String,
     pub(super) code: u8,
     pub(super) status: Status,
     /// Whether the night before did not have it, but an earlier one had.
@@ -64,13 +74,16 @@ pub(super) struct Finding {
     /// For a crash test, the command that checks the kept image again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) recheck: Option<String>,
-    /// The commands with absolute paths, since the reader of a page may be in any directory.
+    /// The commands for a page, whose reader may be in any directory and read it after later nights.
     #[serde(skip)]
     pub(super) absolute_command: String,
     #[serde(skip)]
     pub(super) absolute_recheck: Option<String>,
     #[serde(skip)]
     pub(super) absolute_export: Option<String>,
+    /// Whether the reader must save the schedule under the name that the page's command has for it.
+    #[serde(skip)]
+    pub(super) lacks_schedule_file: bool,
     /// The run or the image that `id` stands for in a command. Relative to the store.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept: Option<PathBuf>,
@@ -104,6 +117,15 @@ pub(super) enum Status {
     NoLongerSeen,
 }
 
+/// Which night a report is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Age {
+    /// Its commands may name a group by its id, which stands for the files that the newest night has for it.
+    Newest,
+    /// Later nights may have followed it.
+    Any,
+}
+
 #[derive(Debug, Serialize)]
 pub(super) struct Link {
     /// Tells it from the other runs of its profile.
@@ -122,7 +144,13 @@ impl Finding {
     }
 
     /// `trend` is the course of the group up to the last of `nights`.
-    pub(super) fn new(dir: &Path, signature: &str, trend: &Trend<'_>, nights: &[&[Record]]) -> Finding {
+    pub(super) fn new(
+        dir: &Path,
+        signature: &str,
+        trend: &Trend<'_>,
+        nights: &[&[Record]],
+        age: Age,
+    ) -> Finding {
         let tonight = nights[nights.len() - 1];
         let Trend { newest, group, was_present, .. } = *trend;
         let is_present = trend.is_present();
@@ -151,17 +179,33 @@ impl Finding {
             examples.clone().filter_map(|it| Some(Path::new(FAILURES).join(&it.id).join(it.image.as_ref()?)));
         let image = images.find(|image| dir.join(image).exists());
         let absolute_dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
-        let command_in = |dir: &Path| {
-            let schedule = recipe.schedule.as_ref().map(|_| dir.join(SCHEDULES).join(&id));
-            recipe.command_line(&newest.settings, schedule.as_deref())
+        let lasting = recipe.schedule.as_ref().and_then(|schedule| lasting_schedule(dir, &id, schedule));
+        let schedule_in = |dir: &Path, file: Option<&PathBuf>| {
+            recipe
+                .schedule
+                .as_ref()
+                .map(|_| file.map_or_else(|| unsaved_schedule(&id), |file| dir.join(file)))
+        };
+        // Merged results may come from another machine.
+        let directory = newest.directory.as_deref().filter(|directory| Path::new(directory).is_dir());
+        let page_schedule = schedule_in(&absolute_dir, lasting.as_ref());
+        let absolute_command = recipe.command_line(&newest.settings, page_schedule.as_deref(), directory);
+        let schedule = match age {
+            Age::Newest => schedule_in(dir, Some(&Path::new(SCHEDULES).join(&id))),
+            Age::Any => schedule_in(dir, lasting.as_ref()),
         };
         let mut runs = examples.clone().map(|it| Path::new(FAILURES).join(&it.id));
         let run = runs.find(|run| RunDir::new(dir.join(run)).report().exists());
         let has_schedule = run.as_ref().is_some_and(|run| RunDir::new(dir.join(run)).schedule().exists());
         let can_export = (image.is_some() || has_schedule) && !inconclusive;
-        let export_in = |dir: &Path| {
-            let store = dir.display().to_string();
-            can_export.then(|| format!("ordeal export {id} --store {} -o bug-{id}", shell_word(&store)))
+        let kept = image.clone().or(run);
+        // The id stands for the run that the newest night has kept.
+        let export_in = |dir: &Path, age: Age| {
+            let subject = match age {
+                Age::Newest => format!("{id} --store {}", shell_word(&dir.display().to_string())),
+                Age::Any => shell_word(&dir.join(kept.as_ref()?).display().to_string()),
+            };
+            can_export.then(|| format!("ordeal export {subject} -o bug-{id}"))
         };
         let reports = examples.filter_map(|example| Link::new(dir, example));
         let not_replayed = tonight.iter().find_map(|record| record.not_replayed.get(signature));
@@ -173,6 +217,7 @@ impl Finding {
         };
         Finding {
             signature: signature.to_owned(),
+            title: title(signature, example),
             code: group.code,
             status,
             returned: status == Status::Returned,
@@ -198,12 +243,13 @@ impl Finding {
             message: example.message.clone(),
             named_message: example.named_message.clone(),
             output: example.output.clone(),
-            command: command_in(dir),
-            absolute_command: command_in(&absolute_dir),
+            command: recipe.command_line(&newest.settings, schedule.as_deref(), None),
+            absolute_command,
+            lacks_schedule_file: recipe.schedule.is_some() && lasting.is_none(),
             log_lines: contrast::log_lines(dir, example),
-            kept: image.clone().or(run),
-            export: export_in(dir),
-            absolute_export: export_in(&absolute_dir),
+            export: export_in(dir, age),
+            absolute_export: export_in(&absolute_dir, Age::Any),
+            kept,
             recheck: image.as_ref().map(|image| recheck_command(&dir.join(image))),
             absolute_recheck: image.map(|image| recheck_command(&absolute_dir.join(image))),
             reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),
@@ -269,7 +315,7 @@ impl Link {
         let (day, number) =
             (run.id.get(..8).unwrap_or_default(), run.id.rsplit('-').next().unwrap_or_default());
         let time = jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S", run.id.get(..15).unwrap_or_default());
-        let night = time.map_or(day.to_owned(), |time| time.to_string().replace('T', " "));
+        let night = time.map_or(day.to_owned(), |time| time.to_string().replace('T', " ") + " UTC");
         let length = if path.ends_with(&shrunk) { "shrunk".to_owned() } else { duration(run.time_ms) };
         let name = format!("{}, run {number} of {night} ({length})", run.profile);
         Some(Link { name, profile: run.profile.clone(), time_ms: run.time_ms, path })
@@ -288,6 +334,66 @@ impl fmt::Display for Status {
     }
 }
 
+/// Returns the name under which the reader of a page saves a schedule that the store has no file for.
+pub(super) fn unsaved_schedule(id: &str) -> PathBuf {
+    format!("{id}.schedule").into()
+}
+
+/// Returns the file of a store that has this schedule. Until its next night, the store of an earlier release has only the newest.
+fn lasting_schedule(dir: &Path, id: &str, schedule: &str) -> Option<PathBuf> {
+    let files = [schedule_version(id, schedule), Path::new(SCHEDULES).join(id)];
+    files.into_iter().find(|file| std::fs::read_to_string(dir.join(file)).is_ok_and(|text| text == schedule))
+}
+
+/// Returns a signature as a sentence. One with masks is replaced by the words of an example, from which it was made.
+fn title(signature: &str, example: &Example) -> String {
+    let Some((class, symptom)) = signature.split_once(": ").filter(|_| signature.contains(MASK)) else {
+        return signature.to_owned();
+    };
+    let message =
+        example.named_message.as_ref().unwrap_or(&example.message).lines().next().unwrap_or_default();
+    let mut title = format!("{class}: {}", message.trim_end_matches('.'));
+    // Otherwise the symptom comes from the program's output.
+    if !normalize(&example.message).starts_with(symptom.trim_end_matches('…')) {
+        let lines = Vec::from_iter(example.output.lines());
+        if let Some(line) = fatal_line::find(&lines, Ending::of(&example.message)).or(lines.last().copied())
+            && let reason = log_templates::message(line).trim()
+            && !title.contains(reason)
+        {
+            title += &format!(": {reason}");
+        }
+    }
+    head(&one_line(&title), TITLE_CHARS_MAX)
+}
+
 fn recheck_command(image: &Path) -> String {
     format!("ordeal crash-test --recheck {}", shell_word(&image.display().to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_title_has_the_words_of_an_example_where_its_signature_has_masks() {
+        for (signature, message, output, expected) in [
+            ("violation: stale read", "Stale read of k1.", "", "violation: stale read"),
+            (
+                "cluster failure: # did not recover within # s",
+                "n2 did not recover within 30 s",
+                "timed out",
+                "cluster failure: n2 did not recover within 30 s",
+            ),
+            (
+                "cluster failure: a node exited: FATAL: entry # is missing",
+                "n1 exited unexpectedly: exit code 1",
+                "starting\nFATAL: entry 17 is missing\n",
+                "cluster failure: n1 exited unexpectedly: exit code 1: FATAL: entry 17 is missing",
+            ),
+        ] {
+            let example =
+                Example { message: message.to_owned(), output: output.to_owned(), ..Example::default() };
+            assert_eq!(title(signature, &example), expected);
+        }
+    }
 }

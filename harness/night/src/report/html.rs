@@ -1,18 +1,25 @@
-//! A night's page: its findings, then its figures, its coverage and the trend. It needs no script and no network.
+//! A night's page: its findings, then its figures, its coverage and the trend. Once the night has ended, it needs no script
+//! and no network.
 
 use maud::{Html, html};
 use ordeal_base::text::head;
+use ordeal_report::live;
 use ordeal_report::markup::{self, Text};
 use ordeal_results::artifacts::FaultTable;
 use ordeal_system::Assertion;
 
 use super::changes::Change;
+use super::finding::unsaved_schedule;
 use super::search::Search;
 use super::{FINDINGS, Fact, Finding, Link, Night, Report, Status, duration, plural};
 use crate::build::Build;
 use crate::policy::scenario_situation;
 use crate::store::PAGE;
 
+/// The tag of the current format. A stored page without it is drawn again.
+pub(super) const PAGE_VERSION: &str = "<meta name=\"ordeal-night\" content=\"2\">";
+const REPORTS_DELETED: &str =
+    "The files of its runs have been deleted, to make room for later ones. The command above makes new ones.";
 const STYLE: &str = include_str!("style.css");
 /// Nights in the strip of a group.
 const STRIP_NIGHTS: usize = 14;
@@ -66,6 +73,7 @@ impl Report {
                 }
                 @for notice in self.notices() { p.lead { (Text(notice)) } }
             }
+            @if night.is_running { (live::follower()) }
             @if !root.is_empty() { p { a href={ (root) (PAGE) } { "← The newest night" } } }
             @for (title, groups) in &findings { (self.section_html(root, title, groups)) }
             (changes(&self.changes()))
@@ -87,7 +95,12 @@ impl Report {
                 p.dim { "Also as " a href="report.json" { "JSON" } " and " a href="summary.md" { "Markdown" } "." }
             }
         };
-        markup::document(&format!("Ordeal nightly. {headline}"), &[], STYLE, &body)
+        markup::document(
+            &format!("Ordeal nightly. {headline}"),
+            &[Html::from_already_escaped_const(PAGE_VERSION)],
+            STYLE,
+            &body,
+        )
     }
 
     fn section_html(&self, root: &str, title: &str, groups: &[&Finding]) -> Html {
@@ -103,9 +116,9 @@ impl Report {
         let is_alert = *status <= Status::Returned && group.fails_night;
         let schedule = group.schedule.as_deref().unwrap_or("");
         html! {
-            details.group id={ "g" (id) } open[group.fails_night] {
+            details.group data-id=(id) open[group.fails_night] {
                 summary {
-                    span.status.alert[is_alert] { (status) } " " b { (Text(&group.signature)) } " " code { (id) }
+                    span.status.alert[is_alert] { (status) } " " b { (Text(&group.title)) } " " code { (id) }
                     span.strip {
                         @for night in self.nights.iter().take(STRIP_NIGHTS).rev() {
                             @let runs = night.failures.get(id).copied().unwrap_or(0);
@@ -115,7 +128,11 @@ impl Report {
                     br;
                     span.dim { (Text(group.details())) }
                 }
-                p { (Text(group.printed_message())) }
+                // A browser unfolds the group for a link to something inside it.
+                p.message id={ "g" (id) } { (Text(group.printed_message())) }
+                @if group.lacks_schedule_file {
+                    p { "First save the schedule below as " code { (unsaved_schedule(id).display()) } "." }
+                }
                 pre.command { (Text(&group.absolute_command)) }
                 @if let Some(command) = &group.absolute_recheck {
                     p { "To check the kept image again:" }
@@ -129,6 +146,7 @@ impl Report {
                     @for (title, build) in group.builds.lines() { dt { (title) } dd { (Text(build)) } }
                 }
                 (links(root, "Reports", &group.reports))
+                @if group.reports.is_empty() { p.deleted.dim { (REPORTS_DELETED) } }
                 @if !group.log_lines.is_empty() {
                     details open { summary { "In the logs" } pre { (Text(group.log_lines.join("\n"))) } }
                 }
@@ -247,7 +265,7 @@ impl Report {
         let findings = Vec::from_iter(findings.filter(|finding| night.failures.contains_key(&finding.id)));
         html! {
             @for finding in findings.iter().take(LINKS_MAX) {
-                a href={ "#g" (finding.id) } title=(Text(&finding.signature)) { (finding.id) } " "
+                a href={ "#g" (finding.id) } title=(Text(&finding.title)) { (finding.id) } " "
             }
             @if findings.len() > LINKS_MAX { "…" }
         }

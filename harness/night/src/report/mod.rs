@@ -2,6 +2,7 @@
 
 mod changes;
 mod checks;
+mod compare;
 mod coverage;
 mod finding;
 mod html;
@@ -28,8 +29,9 @@ use ordeal_system::Assertion;
 use serde::Serialize;
 
 use self::changes::NightBuild;
+pub use self::compare::{NightComparison, NightName};
 use self::coverage::NightCoverage;
-use self::finding::{Finding, Link, Status};
+use self::finding::{Age, Finding, Link, Status};
 pub use self::pages::page_of;
 use self::search::Search;
 use self::warnings::AmbiguousEntry;
@@ -91,6 +93,9 @@ pub struct Report {
     previous: Option<NightBuild>,
     #[serde(skip)]
     page: PathBuf,
+    /// Those that a comparison shows.
+    #[serde(skip)]
+    settings: BTreeMap<String, String>,
     #[serde(skip)]
     is_outdated: bool,
 }
@@ -160,18 +165,18 @@ impl Report {
         let running = if is_merged { None } else { running_record(dir, records) };
         let nights =
             trends.nights.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged, running));
-        Report::of(dir, &trends, nights.collect(), usize::MAX)
+        Report::of(dir, &trends, nights.collect(), Age::Newest)
     }
 
-    /// Reports on the last night of a trends. `nights` are the rows of the trend, the newest first. A group that has
-    /// not been seen in the last `age_max` nights is left out.
-    fn of(dir: &Path, trends: &Trends<'_>, nights: Vec<Night>, age_max: usize) -> Report {
+    /// Reports on the last night of a trends. `nights` are the rows of the trend, the newest first. Only the newest
+    /// night has the groups that have left the trend.
+    fn of(dir: &Path, trends: &Trends<'_>, nights: Vec<Night>, age: Age) -> Report {
         let all = &trends.nights;
         let tonight = *all.last().expect("there is a record");
         let mut groups = Vec::new();
         for (signature, trend) in &trends.by_signature {
-            if all.len() - trend.last_seen <= age_max {
-                groups.push(Finding::new(dir, signature, trend, all));
+            if age == Age::Newest || all.len() - trend.last_seen <= NIGHTS_MAX {
+                groups.push(Finding::new(dir, signature, trend, all, age));
             }
         }
         groups.sort_by_key(|group| (!group.fails_night, group.status, group.code, Reverse(group.runs)));
@@ -202,6 +207,7 @@ impl Report {
                 .find(|night| has_tested(night))
                 .map(|night| NightBuild::of(night)),
             page: dir.join(PAGE),
+            settings: compare::settings_of(tonight),
             is_outdated: false,
         }
     }
@@ -228,7 +234,7 @@ impl Report {
                     row.get_or_init(|| Night::new(night, night[0].merged_ms.is_some(), running)).clone(),
                 );
             }
-            Some(Report::of(dir, &trends, nights, NIGHTS_MAX))
+            Some(Report::of(dir, &trends, nights, Age::Any))
         })
     }
 
@@ -247,6 +253,12 @@ impl Report {
 
     pub fn runs(&self) -> String {
         plural(self.night.counts.runs, "run")
+    }
+
+    /// Returns the ids, signatures and titles of the groups that the night had, for a search.
+    pub fn group_names(&self) -> String {
+        let seen = self.groups.iter().filter(|group| group.status <= Status::Known);
+        seen.map(|group| format!("{} {} {}\n", group.id, group.signature, group.title)).collect()
     }
 
     pub fn is_weak(&self) -> bool {
@@ -634,7 +646,11 @@ fn problems(record: &Record, is_running: bool) -> Vec<NightProblem> {
     };
     let mut upgrades = settings.config.profiles.iter().filter(is_upgrade).peekable();
     if !record.counts().has_tested() {
-        problems.push(problem(Cause::Requirement, "nothing was tested: no run checked any operation"));
+        let reason = match record.counts().partial {
+            0 => "no run checked any operation",
+            _ => "the budget ended before any run did; raise --budget",
+        };
+        problems.push(problem(Cause::Requirement, &format!("nothing was tested: {reason}")));
     } else if upgrades.peek().is_some()
         && !upgrades
             .any(|profile| record.profiles.get(&profile.name).is_some_and(|stats| stats.counts.has_tested()))

@@ -5,6 +5,7 @@ use std::path::Path;
 use maud::{DOCTYPE, html};
 
 use super::Report;
+use super::html::PAGE_VERSION;
 use crate::record::Record;
 use crate::store::{self, FAILURES, NightsDir, PAGES};
 
@@ -21,6 +22,10 @@ impl Report {
         records: &[Record],
         first_changed: Option<usize>,
     ) -> anyhow::Result<()> {
+        // The records of an earlier release came without them.
+        for record in records {
+            store.save_schedules(record)?;
+        }
         let mut end = 0;
         let is_outdated = |night: &[Record]| {
             end += night.len();
@@ -49,9 +54,14 @@ impl Report {
     }
 }
 
-/// Returns whether a record has a page, and all runs exist to which that links.
+/// Returns whether a record has a page that is true for good, and all runs exist to which that links.
 fn is_intact(store: &NightsDir, record_id: &str) -> bool {
     let Ok(page) = std::fs::read_to_string(store.dir.join(page_of(record_id))) else { return false };
+    // The page of a further shard only leads to that of the first.
+    let is_old = page.contains("<main>") && !page.contains(PAGE_VERSION);
+    if is_old || page.contains("id=\"following\"") {
+        return false;
+    }
     let start = format!("href=\"../{FAILURES}/");
     let mut links = page.split(&start).skip(1).filter_map(|rest| rest.split('"').next());
     links.all(|path| store.dir.join(FAILURES).join(path).exists())

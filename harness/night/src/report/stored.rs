@@ -34,4 +34,10 @@ impl Report {
         }
         Ok(report)
     }
+
+    /// Returns the report that the night with the record `id` had on its morning, if there is such a night.
+    pub fn of_record(dir: &Path, id: &str) -> anyhow::Result<Option<Report>> {
+        let records = read_records(dir)?;
+        Ok(Report::of_each_night(dir, &records, |night| night.iter().any(|record| record.id == id)).next())
+    }
 }

@@ -27,7 +27,7 @@ impl Report {
         for (title, groups) in self.sections() {
             lines.extend([String::new(), title.to_owned()]);
             for group in groups.iter().take(TERMINAL_GROUPS_MAX) {
-                lines.push(format!("  {} [{}] {}", group.id, group.status, group.signature));
+                lines.push(format!("  {} [{}] {}", group.id, group.status, group.title));
                 lines.push(format!("    {}", group.details()));
                 // Without a night before it, there is nothing to compare.
                 let builds = Some(group.builds.lines()).filter(|lines| lines.len() > 1).into_iter().flatten();
@@ -74,8 +74,9 @@ impl Report {
         for (title, groups) in self.sections() {
             blocks.push(format!("### {title}"));
             for group in groups.iter().take(MARKDOWN_GROUPS_MAX) {
-                let (signature, details) = (escape(&group.signature), escape(&group.details()));
-                blocks.push(format!("**{}** `{}` {signature} ({details})", group.status, group.id));
+                let title = escape(&group.title);
+                let details = escape(&group.details());
+                blocks.push(format!("**{}** `{}` {title} ({details})", group.status, group.id));
                 let builds =
                     group.builds.lines().into_iter().map(|(title, it)| format!("- {title}: {}", escape(&it)));
                 blocks.push(Vec::from_iter(builds).join("\n"));

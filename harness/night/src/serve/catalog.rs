@@ -1,27 +1,27 @@
 //! Finds the results below a directory, and sums each up in a line.
 //!
-//! A summary is kept until the file that it comes from changes, so only the first listing reads every result.
+//! A summary is kept until one of the files that it comes from changes, so only the first listing reads every result.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::SystemTime;
 
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
 use ordeal_base::threads::{Lock, concurrently};
 use ordeal_crash::{CRASH_TESTS, StoredTest};
 use ordeal_history::formats::jepsen_verdict;
 use ordeal_output::exit::Cause;
 use ordeal_plan::WorkloadName;
 use ordeal_report::repeat::CANARY;
-use ordeal_results::artifacts::{RunState, RunsDir};
+use ordeal_reproduce::names::group_id;
+use ordeal_results::artifacts::{RunState, RunVerdict, RunsDir, Start};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::files::Root;
 use super::night_run::NightRun;
+use super::started::Started;
 use crate::record::{Record, is_inconclusive};
 use crate::report::{Report, page_of};
 use crate::store;
@@ -60,18 +60,24 @@ pub(super) struct Entry {
     pub page: PathBuf,
     /// For the newest night of a store, the ids of the runs of all its canaries.
     canaries: Vec<String>,
-    /// In local time.
-    pub started: DateTime,
+    /// The path that stands for it in a comparison, if it can be part of one.
+    pub compared_as: Option<PathBuf>,
+    pub started: Started,
     pub system: String,
     pub workload: String,
     pub class: Class,
     pub headline: String,
+    /// Further words by which a search finds it: its verdict, and the ids of its findings.
+    pub keywords: String,
 }
 
 #[derive(Default)]
 pub(super) struct Catalog {
-    known: Mutex<HashMap<PathBuf, (SystemTime, Vec<Entry>)>>,
+    known: Mutex<HashMap<PathBuf, (Sources, Vec<Entry>)>>,
 }
+
+/// The files from which the lines of a directory were made, each with the time of its last change.
+type Sources = BTreeMap<PathBuf, SystemTime>;
 
 /// The part of `verdict.json` that a line needs.
 #[derive(Deserialize)]
@@ -80,6 +86,7 @@ struct Verdict {
     run: String,
     system: String,
     exit: u8,
+    verdict: RunVerdict,
     sentence: String,
     scenario: Option<String>,
     settings: Settings,
@@ -88,6 +95,13 @@ struct Verdict {
     named_outcome: Option<Outcome>,
     #[serde(default)]
     weak: Vec<IgnoredAny>,
+    #[serde(default)]
+    problems: Vec<Problem>,
+}
+
+#[derive(Deserialize)]
+struct Problem {
+    signature: String,
 }
 
 #[derive(Deserialize)]
@@ -97,6 +111,7 @@ struct Settings {
 
 #[derive(Deserialize)]
 struct Outcome {
+    title: String,
     headline: String,
 }
 
@@ -179,19 +194,21 @@ impl Catalog {
         };
         let mut entries = Vec::from_iter(concurrently(shares, summarize)?.into_iter().flatten());
         place_in_nights(root, &mut entries);
-        entries.sort_by(|one, other| (other.started, &other.dir).cmp(&(one.started, &one.dir)));
+        entries
+            .sort_by(|one, other| (other.started.civil(), &other.dir).cmp(&(one.started.civil(), &one.dir)));
         Ok(entries)
     }
 
     fn summaries(&self, root: &Root, dir: &Path, kind: Kind) -> Vec<Entry> {
         let file = dir.join(kind.verdict_file());
-        let changed = modified(&file).filter(|_| root.has_file(&file));
-        if let Some((_, entries)) = self.known.locked().get(dir).filter(|(at, _)| Some(*at) == changed) {
+        let sources = sources(root, dir, kind);
+        if let Some((_, entries)) = self.known.locked().get(dir).filter(|(known, _)| *known == sources) {
             return entries.clone();
         }
-        let blank = Entry::blank(dir, kind);
+        let has_verdict = sources.contains_key(&file);
+        let blank = Entry::blank(root, dir, kind);
         let entries = match kind {
-            Kind::Run if changed.is_some() => blank.clone().of_run(&file).map(|entry| vec![entry]),
+            Kind::Run if has_verdict => blank.clone().of_run(&file).map(|entry| vec![entry]),
             _ if root.confine(dir).is_err() => None,
             Kind::Run => blank.clone().of_unfinished_run().map(|entry| vec![entry]),
             Kind::CrashTest => blank.clone().of_crash_test().map(|entry| vec![entry]),
@@ -200,8 +217,8 @@ impl Catalog {
         };
         let entries = entries.unwrap_or_else(|| vec![blank]);
         // A night that was killed stops running without a change to its files.
-        if let Some(changed) = changed.filter(|_| entries.iter().all(|entry| entry.class != Class::Running)) {
-            self.known.locked().insert(dir.to_owned(), (changed, entries.clone()));
+        if has_verdict && entries.iter().all(|entry| entry.class != Class::Running) {
+            self.known.locked().insert(dir.to_owned(), (sources, entries.clone()));
         }
         entries
     }
@@ -209,7 +226,9 @@ impl Catalog {
 
 impl Entry {
     /// Returns the line of a result that cannot be read.
-    fn blank(dir: &Path, kind: Kind) -> Entry {
+    fn blank(root: &Root, dir: &Path, kind: Kind) -> Entry {
+        let start = if root.has_file(&dir.join(Start::FILE)) { Start::read(dir) } else { None };
+        let recorded = start.as_ref().and_then(Start::time).map(Started::At);
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         let written = || modified(&dir.join("plan.json")).or_else(|| modified(dir))?.try_into().ok();
         Entry {
@@ -217,18 +236,33 @@ impl Entry {
             kind,
             page: dir.join(kind.page()),
             canaries: Vec::new(),
-            started: time_in(&name).or_else(|| written().map(local)).unwrap_or_default(),
-            system: String::new(),
+            compared_as: None,
+            started: recorded
+                .or_else(|| Started::of_name(&name))
+                .unwrap_or_else(|| Started::At(written().unwrap_or_default())),
+            system: start.map(|start| without_version(&start.system)).unwrap_or_default(),
             workload: String::new(),
             class: Class::Inconclusive,
             headline: "Its files cannot be read.".to_owned(),
+            keywords: String::new(),
         }
     }
 
     fn of_run(self, file: &Path) -> Option<Entry> {
         let verdict: Verdict = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+        let mut keywords = vec![verdict.verdict.to_string()];
+        keywords.extend(verdict.outcome.as_ref().map(|outcome| outcome.title.clone()));
+        keywords.extend(verdict.problems.iter().map(|problem| group_id(&problem.signature)));
+        // The time of an earlier release is only in the name that it gave the run.
+        let has_start = !self.system.is_empty();
         Some(Entry {
-            started: time_in(&verdict.run).unwrap_or(self.started),
+            started: if has_start {
+                self.started
+            } else {
+                Started::of_name(&verdict.run).unwrap_or(self.started)
+            },
+            compared_as: Some(self.dir.clone()),
+            keywords: keywords.join("\n"),
             system: without_version(&verdict.system),
             workload: verdict.scenario.unwrap_or_else(|| verdict.settings.workload.to_string()),
             class: Class::of(verdict.exit, !verdict.weak.is_empty()),
@@ -243,7 +277,10 @@ impl Entry {
             RunState::Interrupted => (Class::Inconclusive, "It was interrupted, and has no verdict."),
             _ => (Class::Running, "It is in progress."),
         };
-        let system = run.read_options().ok()?.system.unwrap_or_else(|| "ordeal".to_owned());
+        let system = match &*self.system {
+            "" => run.read_options().ok()?.system.unwrap_or_else(|| "ordeal".to_owned()),
+            recorded => recorded.to_owned(),
+        };
         let workload = run.read_plan().ok()?.settings.workload.to_string();
         Some(Entry { system, workload, class, headline: headline.to_owned(), ..self })
     }
@@ -252,7 +289,8 @@ impl Entry {
         let test = StoredTest::at(&self.dir);
         if let Some(state) = test.unfinished() {
             let class = if test.is_running() { Class::Running } else { Class::Inconclusive };
-            return Some(Entry { class, headline: state.to_owned(), ..self });
+            let reason = test.error().and_then(|error| Some(format!(": {}", error.lines().next()?)));
+            return Some(Entry { class, headline: state.to_owned() + &reason.unwrap_or_default(), ..self });
         }
         let summary = test.summary().ok()?;
         Some(Entry {
@@ -267,10 +305,16 @@ impl Entry {
     fn of_nights(&self) -> Option<Vec<Entry>> {
         let records = store::read_records(&self.dir).ok()?;
         let mut entries = Vec::new();
-        for report in Report::of_each_night(&self.dir, &records, |_| true) {
+        // The page at the top of the store also has what a merge found.
+        let is_earlier =
+            |night: &[Record]| night.last().map(|last| &last.id) != records.last().map(|last| &last.id);
+        for report in Report::of_each_night(&self.dir, &records, is_earlier).chain(Report::read(&self.dir)) {
+            let page = self.dir.join(page_of(report.id()));
             entries.push(Entry {
-                page: self.dir.join(page_of(report.id())),
-                started: local(report.started()),
+                compared_as: if report.is_running() { None } else { Some(page.clone()) },
+                page,
+                started: Started::At(report.started()),
+                keywords: report.group_names(),
                 system: without_version(report.system()),
                 workload: report.runs(),
                 class: if report.is_running() {
@@ -282,7 +326,6 @@ impl Entry {
                 ..self.clone()
             });
         }
-        // The page at the top of the store also has what a merge found.
         if let Some(newest) = entries.last_mut() {
             newest.page.clone_from(&self.page);
             newest.canaries = records.iter().flat_map(Record::canary_ids).cloned().collect();
@@ -348,14 +391,16 @@ fn modified(path: &Path) -> Option<SystemTime> {
     path.metadata().ok()?.modified().ok()
 }
 
-fn local(time: jiff::Timestamp) -> DateTime {
-    TimeZone::system().to_datetime(time)
-}
-
-/// Ordeal's names begin with their time, and so do Jepsen's.
-fn time_in(name: &str) -> Option<DateTime> {
-    let formats = [(19, "%Y-%m-%dT%H-%M-%S"), (15, "%Y%m%dT%H%M%S")];
-    formats.into_iter().find_map(|(length, format)| DateTime::strptime(format, name.get(..length)?).ok())
+/// Returns the files that the lines of a directory depend on. Those of a night are its records too.
+fn sources(root: &Root, dir: &Path, kind: Kind) -> Sources {
+    let mut files = vec![dir.join(kind.verdict_file())];
+    if kind == Kind::Night {
+        files.extend(
+            fs::read_dir(dir.join(store::NIGHTS)).into_iter().flatten().flatten().map(|entry| entry.path()),
+        );
+    }
+    files.retain(|file| root.has_file(file));
+    files.into_iter().filter_map(|file| modified(&file).map(|time| (file, time))).collect()
 }
 
 /// A run names its system as in `etcd (etcd Version: 3.4.16)` or `ordeal 0.1.0 (PATH)`.

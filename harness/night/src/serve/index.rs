@@ -47,14 +47,20 @@ pub(super) fn page(root: &Root, mut entries: Vec<Entry>, request: &Request) -> R
     let skipped =
         request.parameter("skip").and_then(|text| text.parse().ok()).unwrap_or(0).min(entries.len());
     let shown = &entries[skipped..entries.len().min(skipped + ROWS_MAX)];
+    // A comparison that can be made has a page of its own.
+    let is_refused = request.parameter("compare").or(request.parameter("action")).is_some();
+    let checked = Vec::from_iter(request.parameters("compare"));
     let body = html! {
         (place)
         (form)
+        @if is_refused { p #refusal .problem role="alert" { "To compare, check exactly two runs, or two nights." } }
         form action="/" {
+            @for (name, value) in choice.pairs() { input type="hidden" name=(name) value=(Text(value)); }
+            @if skipped > 0 { input type="hidden" name="skip" value=(skipped); }
             p.bar {
                 span #count { (entries.len()) " of " (counted(all, "result")) }
                 span.fill {}
-                button { "compare two checked runs" }
+                button name="action" value="compare" { "compare the two checked" }
             }
             table.results {
                 thead {
@@ -63,22 +69,27 @@ pub(super) fn page(root: &Root, mut entries: Vec<Entry>, request: &Request) -> R
                         @for name in ["started", "system", "verdict", "result"] { th { (name) } }
                     }
                 }
-                tbody { @for entry in shown { (row(root, entry)) } }
+                tbody { @for entry in shown { (row(root, entry, &checked)) } }
             }
         }
         @if skipped + shown.len() < entries.len() {
             p { a href={ "/?" (choice.query()) "skip=" (skipped + ROWS_MAX) } { "older results" } }
         }
     };
-    layout::page("Results", &Html::default(), &body)
+    Response {
+        status: if is_refused { 400 } else { 200 },
+        ..layout::page("Results", &Html::default(), &body)
+    }
 }
 
 impl Choice {
     fn selects(&self, root: &Root, entry: &Entry) -> bool {
         let [kind, system, verdict, from, until, text] = &self.0;
-        let date = entry.started.date().to_string();
-        let searched =
-            || format!("{} {} {}", root.relative(&entry.dir).display(), entry.workload, entry.headline);
+        let date = entry.started.civil().date().to_string();
+        let searched = || {
+            let Entry { dir, system, workload, headline, keywords, .. } = entry;
+            format!("{} {system} {workload} {headline} {keywords}", root.relative(dir).display())
+        };
         [(kind, entry.kind.name()), (system, &entry.system), (verdict, entry.class.name())]
             .iter()
             .all(|(wanted, found)| wanted.is_empty() || wanted == found)
@@ -105,8 +116,12 @@ impl Choice {
     }
 
     fn query(&self) -> String {
-        let pairs = FIELDS.iter().zip(&self.0).filter(|(_, value)| !value.is_empty());
-        pairs.map(|(name, value)| format!("{name}={}&", encode(value.as_bytes()))).collect()
+        self.pairs().map(|(name, value)| format!("{name}={}&", encode(value.as_bytes()))).collect()
+    }
+
+    /// Returns the fields that have a value.
+    fn pairs(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        FIELDS.into_iter().zip(&self.0).filter(|(_, value)| !value.is_empty())
     }
 }
 
@@ -124,17 +139,19 @@ fn select<'a>(name: &str, chosen: &str, options: impl Iterator<Item = &'a str>) 
     }
 }
 
-fn row(root: &Root, entry: &Entry) -> Html {
+/// `checked` has the addresses that were chosen for a comparison.
+fn row(root: &Root, entry: &Entry, checked: &[&[u8]]) -> Html {
     let Entry { dir, kind, class, page, .. } = entry;
     html! {
         tr {
             td {
-                @if *kind == Kind::Run && *class != Class::Running {
-                    input type="checkbox" name="compare" value=(root.address(dir)) aria-label="compare";
+                @if let Some(address) = entry.compared_as.as_ref().map(|path| root.address(path)) {
+                    input type="checkbox" name="compare" value=(address) aria-label="compare"
+                        checked[checked.contains(&address.as_bytes())];
                 }
             }
             td {
-                (entry.started.strftime("%Y-%m-%d %H:%M"))
+                (entry.started.civil().strftime("%Y-%m-%d %H:%M")) " " span.zone { (entry.started.zone()) }
                 small { (kind.name()) " · " a href=(root.listing(dir)) { "files" } }
             }
             td {
@@ -143,7 +160,10 @@ fn row(root: &Root, entry: &Entry) -> Html {
             }
             td class=(class.name()) { (class.name()) }
             td {
-                a href=(root.address(page)) { (Text(root.name(dir))) }
+                a href=(root.address(page)) {
+                    (Text(root.name(dir)))
+                    @if *kind == Kind::Night { ", night of " (entry.started.civil().strftime("%Y-%m-%d %H:%M:%S")) }
+                }
                 br;
                 (Text(head(&entry.headline, HEADLINE_CHARS)))
             }

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   /                     the list of results (`catalog`, `index`)
-//!   /?compare=A&compare=B two runs side by side
+//!   /?compare=A&compare=B two runs or two nights side by side
 //!   /DIR/                 the files of a directory (`files`); the top one is /?files
 //!   /RUN/report.html      the page of a run, a crash test or a Jepsen test (`pages`, `jepsen`)
 //!   /NIGHTS/index.html    the page of the newest night
@@ -28,6 +28,7 @@ mod nights;
 mod pages;
 mod request;
 mod response;
+mod started;
 
 use std::net::TcpListener;
 
@@ -63,13 +64,14 @@ pub fn run(listener: &TcpListener, audience: Audience, root: Root) -> ! {
 impl Server {
     fn respond(&self, request: &Request) -> Result<Response, Error> {
         if request.path.as_os_str().is_empty() && request.parameter("files").is_none() {
-            return match request.parameter("compare") {
-                Some(_) => self.compare(request),
-                None => {
-                    let entries = self.catalog.entries(&self.root).map_err(Error::unreadable)?;
-                    Ok(index::page(&self.root, entries, request))
-                }
-            };
+            // The list has the newest first.
+            if let [newer, older] = Vec::from_iter(request.parameters("compare"))[..]
+                && let Some(page) = self.compare(request, [older, newer])?
+            {
+                return Ok(page);
+            }
+            let entries = self.catalog.entries(&self.root).map_err(Error::unreadable)?;
+            return Ok(index::page(&self.root, entries, request));
         }
         if let Some(response) = night_run::after_its_end(&self.root, request) {
             return Ok(response);

@@ -11,7 +11,7 @@ use super::request::Request;
 use super::response::{Error, JSON, Response, TEXT, Trust};
 use super::{Server, layout};
 use crate::report::Report;
-use crate::store::{PAGES, read_records};
+use crate::store::PAGES;
 
 impl Server {
     /// Answers a request for `STORE/pages/ID.html`, `.json` or `.md`. Returns `None` for any other.
@@ -27,7 +27,8 @@ impl Server {
             return Ok(None);
         }
         self.root.confine(&dir)?;
-        let report = self.draw(request, &[], || report_of(&dir, id))?;
+        let report = self.draw(request, &[], || Report::of_record(&dir, id).map_err(Error::unreadable))?;
+        let report = report.ok_or_else(Error::not_found)?;
         let response = match extension {
             "json" => Response::data(JSON, serde_json::to_string_pretty(&report).map_err(Error::unreadable)?),
             "md" => Response::data(TEXT, report.markdown()),
@@ -42,11 +43,4 @@ impl Server {
         };
         Ok(Some(response))
     }
-}
-
-/// Returns the report on the night that has the record `id`.
-fn report_of(dir: &Path, id: &str) -> Result<Report, Error> {
-    let records = read_records(dir).map_err(Error::unreadable)?;
-    let mut nights = Report::of_each_night(dir, &records, |night| night.iter().any(|record| record.id == id));
-    nights.next().ok_or_else(Error::not_found)
 }

@@ -21,10 +21,17 @@ use super::night_run::NightRun;
 use super::request::Request;
 use super::response::{Error, JSON, Response, Trust};
 use super::{Server, jepsen, layout};
-use crate::report::Report;
+use crate::report::{NightComparison, NightName, Report};
+use crate::store::{PAGES, read_records};
 
 /// The size of the largest page that is read from the directory.
 const STORED_BYTES_MAX: u64 = 256 << 20;
+
+/// One side of a comparison.
+enum Compared {
+    Run(RunDir),
+    Night(NightName),
+}
 
 impl Server {
     /// Returns the page of a result, or `None` if the request is for something else.
@@ -63,27 +70,49 @@ impl Server {
         Ok(Some(Response::page(trust, layout::with_links(&page, &links))))
     }
 
-    /// The values of `compare` are the addresses of two runs. The older one becomes the first.
-    pub(super) fn compare(&self, request: &Request) -> Result<Response, Error> {
-        let [newer, older] = Vec::from_iter(request.parameters("compare"))[..] else {
-            return Err(Error::new(400, "a comparison needs exactly two runs: go back, and check two"));
+    /// Compares two runs or two nights, given their addresses, the older one first. Returns `None` for a run and a night.
+    pub(super) fn compare(
+        &self,
+        request: &Request,
+        addresses: [&[u8]; 2],
+    ) -> Result<Option<Response>, Error> {
+        let [older, newer] = [self.compared(addresses[0])?, self.compared(addresses[1])?];
+        let (layout, links) = match [older, newer] {
+            [Compared::Run(older), Compared::Run(newer)] => {
+                let runs = [&older, &newer];
+                let comparison =
+                    self.draw(request, &runs, || Comparison::of(runs).map_err(Error::unreadable))?;
+                (comparison.layout(), runs.map(|run| self.link(run.path(), &run.report())))
+            }
+            [Compared::Night(older), Compared::Night(newer)] => {
+                let compare = || NightComparison::of(&[older, newer]).map_err(Error::unreadable);
+                let comparison = self.draw(request, &[], compare)?;
+                (comparison.layout(), comparison.pages().each_ref().map(|page| self.link(page, page)))
+            }
+            _ => return Ok(None),
         };
-        let open = |address: &[u8]| {
-            let path = PathBuf::from(OsString::from_vec(percent_decode(address).collect()));
-            let dir = self.root.resolve(path.strip_prefix("/").unwrap_or(&path))?;
-            self.root.confine(&dir)?;
-            run_at(&dir)
-        };
-        let runs = [open(older)?, open(newer)?];
-        let compare = || Comparison::of(runs.each_ref()).map_err(Error::unreadable);
-        let comparison = self.draw(request, &runs.each_ref(), compare)?;
-        let link = |run: RunDir| {
-            (self.root.relative(run.path()).display().to_string(), self.root.address(&run.report()))
-        };
-        Ok(Response::page(
-            Trust::Drawn,
-            layout::with_links(&comparison.html(&runs.map(link)), &Html::default()),
-        ))
+        Ok(Some(Response::page(Trust::Drawn, layout::with_links(&layout.html(&links), &Html::default()))))
+    }
+
+    /// Opens the directory of a run, or the page of a night.
+    fn compared(&self, address: &[u8]) -> Result<Compared, Error> {
+        let path = PathBuf::from(OsString::from_vec(percent_decode(address).collect()));
+        let path = path.strip_prefix("/").unwrap_or(&path);
+        // The page of a night need not be stored.
+        let store = path.parent().filter(|dir| dir.ends_with(PAGES)).and_then(Path::parent);
+        let dir = self.root.resolve(store.unwrap_or(path))?;
+        self.root.confine(&dir)?;
+        match store.and(path.file_name()) {
+            Some(page) => {
+                NightName::of(&dir.join(PAGES).join(page)).map(Compared::Night).ok_or_else(Error::not_found)
+            }
+            None => run_at(&dir).map(Compared::Run),
+        }
+    }
+
+    /// Returns the name of a result, and the address of its page.
+    fn link(&self, result: &Path, page: &Path) -> (String, String) {
+        (self.root.relative(result).display().to_string(), self.root.address(page))
     }
 
     /// Draws a page that may read the histories of `runs`, when there is room for them.
@@ -128,6 +157,8 @@ fn run_page(run: &RunDir) -> Result<(Trust, String), Error> {
 fn newest_night_page(dir: &Path) -> Result<(Trust, String), Error> {
     match Report::read(dir) {
         Ok(report) => Ok((Trust::Drawn, report.html())),
+        // The stored page is that of a night whose record has been deleted.
+        Err(error) if read_records(dir).is_ok() => Err(Error { status: 404, ..Error::unreadable(error) }),
         Err(error) => match stored(&dir.join(Kind::Night.page())) {
             Some(page) => Ok((Trust::Stored, page)),
             None => Err(Error::unreadable(error)),

@@ -1,7 +1,8 @@
 //! Compares two runs, such as those before and after a fix. Every pair has the first run's value first.
 
 mod difference;
-mod render;
+pub mod layout;
+mod sections;
 mod side;
 
 use std::cmp::Reverse;
@@ -14,6 +15,7 @@ use ordeal_results::diagnosis::log_templates;
 use ordeal_results::verdict::Quantiles;
 use serde::Serialize;
 
+use self::layout::{Differences, differing};
 pub use self::side::Side;
 use super::entry::Entry;
 use super::errors::Reasons;
@@ -28,8 +30,10 @@ pub struct Comparison {
     runs: [String; 2],
     outcomes: [RunOutcome; 2],
     operations: [Operations; 2],
+    /// Identifies the code under test. A run of an earlier release has none.
+    builds: [Option<String>; 2],
     /// Those that differ.
-    settings: BTreeMap<String, [Option<String>; 2]>,
+    settings: Differences,
     /// The verified faults, by kind.
     faults: BTreeMap<String, [usize; 2]>,
     /// By reason. It is empty, like `latency`, unless both runs have their histories.
@@ -64,12 +68,19 @@ impl Comparison {
 
     #[must_use]
     pub fn between(mut sides: [Side; 2]) -> Comparison {
+        // The files of two different systems have nothing in common.
+        if sides[0].system_file.get("name") == sides[1].system_file.get("name") {
+            for side in &mut sides {
+                side.add_system_file();
+            }
+        }
         let mut comparison = Comparison {
             version: 1,
             runs: sides.each_ref().map(|side| side.path.display().to_string()),
             outcomes: sides.each_ref().map(|side| side.outcome.clone()),
             operations: sides.each_ref().map(|side| side.operations),
-            settings: BTreeMap::new(),
+            builds: sides.each_ref().map(|side| side.build.clone()),
+            settings: differing(sides.each_ref().map(|side| &side.settings)),
             faults: BTreeMap::new(),
             errors: BTreeMap::new(),
             latency: BTreeMap::new(),
@@ -77,14 +88,10 @@ impl Comparison {
             warnings: Vec::new(),
         };
         for (at, side) in sides.iter().enumerate() {
-            for (name, value) in &side.settings {
-                comparison.settings.entry(name.clone()).or_default()[at] = Some(value.clone());
-            }
             for (kind, count) in &side.faults {
                 comparison.faults.entry(kind.clone()).or_default()[at] = *count;
             }
         }
-        comparison.settings.retain(|_, [one, other]| one != other);
         if sides.iter().all(|side| !side.is_failover_set) {
             comparison.settings.remove("failover");
         }

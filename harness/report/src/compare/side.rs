@@ -8,7 +8,8 @@ use anyhow::bail;
 use ordeal_history::display::Status;
 use ordeal_output::exit::Cause;
 use ordeal_results::artifacts::jepsen::JepsenTest;
-use ordeal_results::artifacts::{LogLine, Operations, RunDir, RunOutcome, RunResult, RunState};
+use ordeal_results::artifacts::{LogLine, Operations, RunDir, RunOutcome, RunResult, RunState, Start};
+use ordeal_system::file::FILE_NAME;
 
 use crate::bands::Band;
 use crate::listing::Listing;
@@ -21,6 +22,10 @@ pub struct Side {
     pub(super) outcome: RunOutcome,
     pub(super) operations: Operations,
     pub(super) settings: BTreeMap<String, String>,
+    /// Identifies the code under test.
+    pub(super) build: Option<String>,
+    /// The system file with which it ran. It is empty if there was none.
+    pub(super) system_file: toml::Table,
     /// Whether its failover time was set. Otherwise `settings` has the one that the run measured, if any.
     pub(super) is_failover_set: bool,
     /// The number of faults of each kind.
@@ -42,6 +47,8 @@ impl Side {
             outcome: result.outcome(),
             operations: result.summary.operations,
             settings: settings(&result),
+            build: Start::read(run.path()).and_then(|start| start.build),
+            system_file: system_file(run).unwrap_or_default(),
             is_failover_set: is_failover_set(&result),
             faults: faults.collect(),
             history: run.history().exists().then(|| Listing::of_run(run)).transpose()?,
@@ -80,6 +87,8 @@ impl Side {
             outcome: jepsen_outcome(test.verdict().as_deref()),
             operations,
             settings: test.settings(),
+            build: None,
+            system_file: toml::Table::new(),
             is_failover_set: false,
             faults,
             history: has_history.then_some(Listing::Rows(history.timeline.rows)),
@@ -90,6 +99,23 @@ impl Side {
             side.logs = Some(Box::new(logs.lines(Vec::new())));
         }
         Ok(side)
+    }
+
+    /// Adds the contents of its system file to its settings. A parameter has the name by which `--set` knows it.
+    pub(super) fn add_system_file(&mut self) {
+        let mut table = std::mem::take(&mut self.system_file);
+        if let Some(toml::Value::Table(parameters)) = table.remove("parameters") {
+            for (name, value) in parameters {
+                // Of a list of choices, the first is in effect.
+                let value = value.get(0).unwrap_or(&value);
+                self.settings.entry(name).or_insert_with(|| plain(value));
+            }
+        }
+        // The directory of the file shows in the commands that depend on it.
+        table.remove("here");
+        for (key, value) in &table {
+            flatten(format!("{FILE_NAME}: {key}"), value, &mut self.settings);
+        }
     }
 
     pub(super) fn name(&self) -> String {
@@ -118,6 +144,25 @@ fn result(run: &RunDir) -> anyhow::Result<RunResult> {
             bail!("run {} has no verdict\nhint: `ordeal list` shows the runs that have one", run.name())
         }
     }
+}
+
+fn system_file(run: &RunDir) -> Option<toml::Table> {
+    std::fs::read_to_string(run.path().join(FILE_NAME)).ok()?.parse().ok()
+}
+
+/// Adds a setting for each value that is no table, under its dotted key.
+fn flatten(key: String, value: &toml::Value, settings: &mut BTreeMap<String, String>) {
+    let Some(table) = value.as_table() else {
+        settings.insert(key, plain(value));
+        return;
+    };
+    for (name, inner) in table {
+        flatten(format!("{key}.{name}"), inner, settings);
+    }
+}
+
+fn plain(value: &toml::Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// A run that was given no failover time writes the one that it measured into its schedule, for its replays.

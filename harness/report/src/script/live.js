@@ -2,22 +2,18 @@
 // A night moves or deletes its runs. The server then has no update, and answers the page itself with the run's new place.
 
 import { byId, element, embedded, grouped } from "./dom.js";
+import { poll } from "./poll.js";
 import { setHistory, state } from "./state.js";
 
 /** @import { Data } from "./history.js" */
-/** @typedef {{ isRunning: boolean, phase: string, faults: string[], log: string[] }} Progress */
+/** @typedef {{ isRunning: boolean, phase: string, faults: string[], problems: string, log: string[] }} Progress */
 
-const PAUSE_MIN_MS = 1_000;
-/** The server shares the machine with the run, so the pause is this many times longer than an update. */
-const PAUSE_FACTOR = 10;
-/** One slow update on a busy machine must not freeze the page. */
-const PAUSE_MAX_MS = 15_000;
 /** The run has ended, and its night has yet to keep or delete it. */
 const NO_CONTENT = 204;
 const NOT_FOUND = 404;
 
 /** @param {Progress} progress */
-function show({ isRunning, phase, faults, log }) {
+function show({ isRunning, phase, faults, problems, log }) {
   const { history } = state;
   const counts = [0, 0, 0];
   history.ops.status.forEach((status, op) => (counts[status] += history.weight(op)));
@@ -29,6 +25,8 @@ function show({ isRunning, phase, faults, log }) {
   ];
   byId("live-numbers").replaceChildren(...numbers.map(([value, label]) => element("div", "", element("b", "", value), label)));
   byId("live-faults").textContent = faults.length > 0 ? `Active: ${faults.join("; ")}` : "No fault is active.";
+  // A screen reader announces each change.
+  if (byId("live-problems").textContent !== problems) byId("live-problems").textContent = problems;
   const pane = byId("live-log");
   // A reader who has scrolled back keeps those lines.
   if (pane.scrollTop + pane.clientHeight < pane.scrollHeight - 20) return;
@@ -36,8 +34,7 @@ function show({ isRunning, phase, faults, log }) {
   pane.scrollTop = pane.scrollHeight;
 }
 
-async function poll() {
-  const begin = performance.now();
+async function update() {
   try {
     const response = await fetch("?update");
     if (response.status === NOT_FOUND) return location.reload();
@@ -52,10 +49,8 @@ async function poll() {
   } catch {
     byId("live-faults").textContent = "No update could be read. Trying again.";
   }
-  const pause = PAUSE_FACTOR * (performance.now() - begin);
-  setTimeout(poll, Math.min(PAUSE_MAX_MS, Math.max(PAUSE_MIN_MS, pause)));
 }
 
 const initial = /** @type {Progress} */ (embedded("live-data"));
 show(initial);
-if (initial.isRunning) setTimeout(poll, PAUSE_MIN_MS);
+if (initial.isRunning) poll(update);

@@ -95,12 +95,7 @@ impl Finding {
         for program in [&mut options.node_bin, &mut options.test_bin, &mut options.upgrade_from] {
             *program = program.take().map(|path| relative_to(&path, &base));
         }
-        // Only the built-in store has these.
-        if options.system.is_some() {
-            options.groups = None;
-            options.shards = None;
-            options.read_level = None;
-        }
+        *options = std::mem::take(options).for_their_system();
         options.finding.clone_from(&self.signature);
         if self.rate.runs > 0 {
             options.recurs = Some(Recurrence { failed: self.rate.failed, replays: self.rate.runs });

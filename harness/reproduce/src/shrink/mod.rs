@@ -90,7 +90,7 @@ pub fn shrink(
     oracle: &mut dyn Oracle,
 ) -> Option<Shrunk> {
     let settings = schedule.options.settings_for(0, timed_families(&schedule.entries));
-    let options = schedule.options.clone().over(Options::of(&settings));
+    let options = schedule.options.clone().over(Options::of(&settings)).for_their_system();
     let course = Course::new(Schedule { options, entries: schedule.entries.clone() }, timeline);
     let simplifications = simplifications::of(&course.schedule, usual);
     Search::new(&course, &simplifications, oracle).run()

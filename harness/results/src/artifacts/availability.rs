@@ -82,7 +82,7 @@ pub struct Wait {
     /// Whether this is a lower bound, because requests stopped before the wait ended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_least: bool,
-    /// The shard that waited longest, if the metric is per shard.
+    /// The shard that waited longest, if the metric is per shard and several had requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u32>,
 }

@@ -118,6 +118,13 @@ pub enum Event {
         /// The time since all faults were healed.
         took_ms: u64,
     },
+    /// A check of the history so far has found a violation.
+    ViolationSeen {
+        /// When it was found.
+        at_ns: u64,
+        /// The kind of the anomaly.
+        kind: String,
+    },
     /// The statistics of the online checker.
     JudgedMeanwhile {
         /// When online checking ended.
@@ -260,6 +267,7 @@ pub fn spans(events: &[Event]) -> Vec<FaultSpan> {
             | Event::Crashed { .. }
             | Event::NotRecovered { .. }
             | Event::Recovered { .. }
+            | Event::ViolationSeen { .. }
             | Event::JudgedMeanwhile { .. }
             | Event::Stopped { .. }
             | Event::Interrupted { .. } => {}

@@ -4,6 +4,7 @@
 //! docs/verdicts.md lists the files that a user reads. The others are:
 //!
 //! ```text
+//!   start.json                                 when it began, and the system with its build
 //!   plan.json, names.json                      the plan, and the names of the nodes
 //!   workload.json, jobs.json, effects.jsonl    how the history is checked, and the jobs that ran
 //!   observations.jsonl, stalls.jsonl           the nodes' events, and the function stalls
@@ -41,6 +42,7 @@ mod shrunk_run;
 mod speed;
 mod split_availability;
 mod stalls;
+mod start;
 mod stop;
 mod stored_result;
 mod summary;
@@ -78,6 +80,7 @@ pub use self::shrunk_run::{Reduction, SHRUNK_RUN};
 pub use self::speed::{RealTimeReplay, Recurrence, SpeedRecord};
 pub use self::split_availability::{SplitAvailability, SplitMetrics};
 pub use self::stalls::{Stall, StallCounts};
+pub use self::start::Start;
 pub use self::stop::Stop;
 pub use self::summary::{
     AnomalyRecord, FaultCount, Finding, Latency, Operations, RunVerdict, SUMMARY_VERSION, Summary,

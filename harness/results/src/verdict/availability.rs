@@ -199,9 +199,14 @@ impl Measurements<'_> {
         }
     }
 
+    /// Returns the number of a shard, unless it is the only one.
+    fn label(&self, shard: u32) -> Option<u32> {
+        if self.shards.len() > 1 { Some(shard) } else { None }
+    }
+
     fn gap(&self, began_ns: u64, effect_ns: u64) -> Option<Wait> {
         let of_shards = self.shards.iter().filter_map(|(&number, shard)| {
-            Some(Wait { shard: Some(number), ..shard.gap(began_ns, effect_ns)? })
+            Some(Wait { shard: self.label(number), ..shard.gap(began_ns, effect_ns)? })
         });
         of_shards.max_by_key(|wait| (wait.ns, wait.at_least))
     }
@@ -209,7 +214,7 @@ impl Measurements<'_> {
     fn recover(&self, ended_ns: u64) -> Option<Recovery> {
         let of_shards = self.shards.iter().filter_map(|(&number, shard)| {
             let Recovery { longest, over_ns } = shard.recover(ended_ns, self.until_ns)?;
-            Some(Recovery { longest: Wait { shard: Some(number), ..longest }, over_ns })
+            Some(Recovery { longest: Wait { shard: self.label(number), ..longest }, over_ns })
         });
         of_shards.reduce(|a, b| {
             let longest = [a.longest, b.longest].into_iter().max_by_key(|wait| (wait.ns, wait.at_least));

@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use ordeal_history::{History, Operation};
+
 use super::Concluded;
-use crate::artifacts::{Coverage, Event, spans};
+use super::availability::split::write_test;
+use super::metrics::gap_longest_ns;
+use crate::artifacts::{Coverage, Event, FaultSpan, spans};
 
 /// Adds those counts to the ones that the nemesis observed.
 pub fn complete(coverage: &mut Coverage, run: &Concluded) {
@@ -31,17 +35,45 @@ pub fn complete(coverage: &mut Coverage, run: &Concluded) {
     let spans = spans(&run.events);
     super::roles::count_operations(&mut coverage.by_role, &spans, &run.history);
     super::roles::count_stalls(coverage, run);
-    let mut starts: Vec<u64> = spans.iter().map(|span| span.applied_ns()).collect();
-    let mut ends: Vec<u64> = spans.iter().filter_map(|span| span.undone_ns()).collect();
-    starts.sort_unstable();
-    ends.sort_unstable();
-    let is_faulty = |at: &u64| starts.partition_point(|ns| ns <= at) > ends.partition_point(|ns| ns <= at);
-    let completions = run.history.operations.iter().filter_map(|operation| operation.answered_ns());
-    coverage.operations_during_faults = completions.filter(is_faulty).count() as u64;
+    coverage.operations_during_faults = successes_during(&spans, &run.history);
+    // Commands are neither reads nor writes, but any of them may write.
+    let is_write = write_test(&run.result.dir).unwrap_or_else(|| Box::new(|_| true));
+    coverage.write_outage_ms = outage_ms(run, &is_write);
+    coverage.read_outage_ms = outage_ms(run, |operation| !is_write(operation));
     for &kind in &run.plan.settings.faults {
         coverage.count(
             &format!("{kind} fault"),
             spans.iter().filter(|span| span.kind.category() == kind).count() as u64,
         );
     }
+}
+
+/// Counts the operations that the filter `outcome:ok fault:any` selects.
+fn successes_during(spans: &[FaultSpan], history: &History) -> u64 {
+    let mut starts_ns = Vec::from_iter(spans.iter().map(FaultSpan::asked_ns));
+    let mut ends_ns = Vec::from_iter(spans.iter().filter_map(FaultSpan::undone_ns));
+    starts_ns.sort_unstable();
+    ends_ns.sort_unstable();
+    let mut count = 0;
+    for operation in &history.operations {
+        if let Some(answered_ns) = operation.answered_ns() {
+            let begun = starts_ns.partition_point(|&ns| ns <= answered_ns);
+            let ended = ends_ns.partition_point(|&ns| ns < operation.invoked_ns);
+            count += u64::from(begun > ended);
+        }
+    }
+    count
+}
+
+/// Returns the longest time in which none of some operations succeeded, if the clients sent any. It is measured like the
+/// run's longest gap, and so is never shorter.
+fn outage_ms(run: &Concluded, is_counted: impl Fn(&Operation) -> bool) -> Option<u64> {
+    let window = run.metrics.from_ns..run.metrics.until_ns;
+    let mut counted = run.history.operations.iter().filter(|operation| is_counted(operation));
+    let answers_ns =
+        counted.clone().filter_map(Operation::answered_ns).filter(|ns| window.contains(ns)).collect();
+    if !counted.any(|operation| window.contains(&operation.invoked_ns)) {
+        return None;
+    }
+    Some(gap_longest_ns(answers_ns, window.start, window.end) / 1_000_000)
 }

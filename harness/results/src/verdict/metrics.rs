@@ -136,7 +136,8 @@ pub fn metrics(history: &History, (from_ns, until_ns): (u64, u64)) -> Metrics {
     }
 }
 
-fn gap_longest_ns(mut answers_ns: Vec<u64>, from_ns: u64, until_ns: u64) -> u64 {
+/// Returns the longest time of a window without any of `answers_ns`, which lie inside it.
+pub(super) fn gap_longest_ns(mut answers_ns: Vec<u64>, from_ns: u64, until_ns: u64) -> u64 {
     answers_ns.extend([from_ns, until_ns]);
     answers_ns.sort_unstable();
     answers_ns.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)

@@ -85,8 +85,7 @@ fn sentence(
         let least = if wait.at_least { "at least " } else { "" };
         format!("{least}{}", seconds(wait.ns / 1_000_000))
     });
-    let shard =
-        wait.and_then(|wait| wait.shard).map_or("a shard".to_owned(), |shard| format!("shard s{shard}"));
+    let shard = wait.and_then(|wait| wait.shard).map(|shard| format!("shard s{shard}"));
     let at = |ns: u64| seconds(ns / 1_000_000);
     let (began, ended) = (at(worst.began_ns), worst.ended_ns.map_or("the end of the run".to_owned(), at));
     let description = match requirement.metric {
@@ -94,14 +93,16 @@ fn sentence(
             format!("it took {time} from the start of {name} at {began} to the first success")
         }
         Metric::Gap => {
-            format!("{shard} had no successful operation for {time} under {name}, which began at {began}")
+            let subject = shard.as_deref().unwrap_or("the system");
+            format!("{subject} had no successful operation for {time} under {name}, which began at {began}")
         }
         Metric::Lost => {
             let lost = worst.metrics.lost_permille.map_or(String::new(), percent);
             format!("{lost} of the throughput was lost during {name} from {began} to {ended}")
         }
         Metric::Recover => {
-            format!("it took {time} from the end of {name} at {ended} to a success on {shard}")
+            let place = shard.map(|shard| format!(" on {shard}")).unwrap_or_default();
+            format!("it took {time} from the end of {name} at {ended} to a success{place}")
         }
         Metric::Normal => format!("it took {time} from the end of {name} at {ended} to normal throughput"),
     };

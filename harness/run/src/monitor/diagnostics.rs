@@ -13,7 +13,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_output::secrets;
 use ordeal_results::artifacts::{RunDir, tail};
-use ordeal_system::NodeView;
+use ordeal_system::{Capabilities, NodeView};
 
 /// How much of a node's output is saved: about 500 lines.
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
@@ -38,7 +38,12 @@ pub fn logs(dir: &RunDir, cluster: &Cluster) {
 }
 
 /// Saves each node's process state, and the status of those that answer.
-pub fn status(dir: &RunDir, states: &[(NodeId, String)], views: &BTreeMap<NodeId, NodeView>) {
+pub fn status(
+    dir: &RunDir,
+    states: &[(NodeId, String)],
+    views: &BTreeMap<NodeId, NodeView>,
+    system: &Capabilities,
+) {
     let mut text = String::from("while frozen:\n");
     for (node, state) in states {
         let _ = writeln!(text, "  {node}: {state}");
@@ -49,8 +54,13 @@ pub fn status(dir: &RunDir, states: &[(NodeId, String)], views: &BTreeMap<NodeId
             let role = if group.leads { ", leads" } else { "" };
             let _ = writeln!(
                 text,
-                "  {} g{}: term {}{role}, last {}, applied {}, digest {:016x}",
-                view.node, group.group, group.term, group.last, group.applied, group.digest
+                "  {}{}: term {}{role}, last {}, applied {}, digest {:016x}",
+                view.node,
+                system.group_phrase(" ", group.group),
+                group.term,
+                group.last,
+                group.applied,
+                group.digest
             );
         }
     }

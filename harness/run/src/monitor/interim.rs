@@ -15,6 +15,7 @@ use ordeal_base::threads::alongside;
 use ordeal_history::{Budget, Verdict};
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::signature::signature;
+use ordeal_results::artifacts::Event;
 use ordeal_results::verdict::histories;
 use ordeal_results::verdict::histories::RunHistory;
 use ordeal_results::verdict::workload::check_alone;
@@ -97,7 +98,9 @@ impl InterimChecker<'_> {
         let stops = is_sought || run.spec.guidance.after_failure == AfterFailure::Stop;
         let next = if stops { "ends" } else { "continues" };
         let line = format!("violation seen: {kind}; the run {next}, and its summary will explain it");
-        if run.monitor.early_violation.set(kind).is_ok() {
+        if run.monitor.early_violation.set(kind.clone()).is_ok() {
+            let event = Event::ViolationSeen { at_ns: run.session.now_ns(), kind };
+            run.session.report_error(run.session.events.write(&event).map_err(Into::into));
             run.session.screen.say(&line);
         }
         if stops {

@@ -147,7 +147,12 @@ impl Freezer<'_> {
             diagnostics::logs(&run.session.dir, cluster);
             (stop, states.to_vec())
         });
-        diagnostics::status(&run.session.dir, &states, &cluster.membership().views());
+        diagnostics::status(
+            &run.session.dir,
+            &states,
+            &cluster.membership().views(),
+            &cluster.system().capabilities(),
+        );
         let noted = run.session.events.write(&Event::Stopped { stop });
         run.session.stop.set();
         noted

@@ -266,7 +266,7 @@ impl Changes<'_> {
         let Some(&to) = order.iter().find(is_eligible) else {
             return refuse("no running voter can take over");
         };
-        change.name = format!("transfer g{group} from {leader} to {to}");
+        change.name = format!("transfer{} from {leader} to {to}", group_phrase(self.target, " ", group));
         let others = order.iter().copied().filter(|node| *node != to);
         let order = std::iter::once(to).chain(others).collect();
         change.done.item = Item::Fault(Fault::admin(AdminChange::Transfer { order }));
@@ -385,6 +385,14 @@ pub fn restore(target: &dyn FaultTarget, plan: &Plan, limit: Duration) -> Option
     }
 }
 
+/// Names a group as the target's system does.
+fn group_phrase(target: &dyn FaultTarget, prefix: &str, group: u32) -> String {
+    match target.cluster() {
+        Some(cluster) => cluster.system().capabilities().group_phrase(prefix, group),
+        None => format!("{prefix}g{group}"),
+    }
+}
+
 /// Returns the next step towards the initial membership, or `None` if it is restored.
 fn next_step(target: &dyn FaultTarget, plan: &Plan) -> Option<Result<Action, NotVerified>> {
     let refuse = |reason: String| Some(Err(NotVerified::new("restore members", reason)));
@@ -406,7 +414,7 @@ fn next_step(target: &dyn FaultTarget, plan: &Plan) -> Option<Result<Action, Not
         let Some(group_view) =
             leader.and_then(|view| view.groups.iter().find(|replica| replica.group == group))
         else {
-            return refuse(format!("no node claims to lead g{group}"));
+            return refuse(format!("no node claims to lead{}", group_phrase(target, " ", group)));
         };
         if let Some(&node) = first.iter().find(|node| !group_view.voters.contains(node)) {
             return Some(Ok(Action::Add { node }));
@@ -416,7 +424,10 @@ fn next_step(target: &dyn FaultTarget, plan: &Plan) -> Option<Result<Action, Not
             return Some(Ok(Action::Remove { node }));
         }
         if group_view.changing {
-            return refuse(format!("a membership change of g{group} is still in progress"));
+            return refuse(format!(
+                "a membership change{} is still in progress",
+                group_phrase(target, " of ", group)
+            ));
         }
     }
     // A spare that is stalled, or short of processor time, runs but reports no status.

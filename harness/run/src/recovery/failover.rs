@@ -87,7 +87,7 @@ impl Failovers<'_> {
         let mut asked = cluster.serving_nodes();
         asked.retain(|node| !absence.away.contains(node));
         let starved = progress.starved_keys(&asked, since, Instant::now());
-        let has_outage = !progress.has_written(None, since) && clients.outages.has_unanswered_write();
+        let has_outage = !progress.has_written(None, since) && clients.has_unanswered_write();
         drop(progress);
         let mut present = BTreeMap::new();
         for &node in cluster.nodes().iter().filter(|node| !absence.away.contains(node)) {

@@ -6,6 +6,7 @@ use ordeal_base::text::printable;
 use ordeal_base::threads::Lock;
 use ordeal_client::wire::NodeId;
 use ordeal_output::checks;
+use ordeal_output::problem::signature::normalize;
 use ordeal_output::problem::{Problem, ProblemKind};
 use ordeal_results::artifacts::Event;
 
@@ -110,10 +111,14 @@ impl Check<'_> {
     fn stuck_node(&self, node: NodeId, ability: Ability, seconds: u64) -> Problem {
         let mut reason =
             format!("{node} did not recover within {seconds} s without faults: it {}", ability.lack());
+        // The signature does not depend on whether the system names its groups.
+        let mut symptom = reason.clone();
         if ability == Ability::Applies
             && let Some((group, index, target)) = self.survey.lag(node)
         {
-            reason += &format!(" (g{group}: index {index} of {target})");
+            symptom += &format!(" (g{group}: index {index} of {target})");
+            let place = self.run.session.system.capabilities().group_phrase(" in ", group);
+            reason += &format!(" (index {index} of {target}{place})");
         }
         let (subject, error) = self.evidence(node, ability);
         let subject = subject.map(|subject| printable(&format!(" (`{subject}`)"))).unwrap_or_default();
@@ -122,7 +127,7 @@ impl Check<'_> {
             Ability::TakesWrites | Ability::ServesOldKeys => {
                 problem.with_symptom(&format!("a node {}", ability.lack()))
             }
-            _ => problem,
+            _ => problem.with_symptom(&normalize(&format!("{symptom}{subject}"))),
         };
         problem.quoting(error.strip_prefix(&format!("{node}: ")).unwrap_or(&error))
     }

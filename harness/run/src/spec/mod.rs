@@ -141,7 +141,7 @@ impl TestSpec {
             node_bin: Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin)),
             node_args: self.node_args.clone(),
             auto_time: self.options.auto_time,
-            ..Options::of(&self.settings).over(self.options.clone())
+            ..Options::of(&self.settings).over(self.options.clone()).for_their_system()
         }
     }
 

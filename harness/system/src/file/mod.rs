@@ -317,7 +317,7 @@ impl ExternalSystem {
     }
 
     /// Describes the build: the version, the ids of the images, and a hash of the files that the nodes' commands name.
-    pub fn build(&self) -> anyhow::Result<String> {
+    fn describe_build(&self) -> anyhow::Result<String> {
         let mut parts = vec![self.check_installed()?.to_owned()];
         parts.extend(self.file.version.is_some().then(|| self.images().image_ids()));
         let mut files = Vec::new();
@@ -579,6 +579,11 @@ impl System for ExternalSystem {
             Ok("") | Err(_) => self.file.name.clone(),
             Ok(version) => format!("{} ({version})", self.file.name),
         }
+    }
+
+    fn build(&self) -> Option<String> {
+        // An error shows when the nodes start.
+        self.describe_build().ok()
     }
 
     /// Returns the main process only. A cluster starts all of the file's processes.

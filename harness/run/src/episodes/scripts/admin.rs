@@ -188,7 +188,8 @@ fn change_members(cx: &mut Context<'_>) -> Step {
         cx.isolate(&followers[..=cx.nodes.len() / 2])?;
         cx.wait(1.5)?;
     }
-    let name = format!("{} {subject} in g{group}", if adds { "add" } else { "remove" });
+    let verb = if adds { "add" } else { "remove" };
+    let name = format!("{verb} {subject}{}", cx.capabilities.group_phrase(" in ", group));
     cx.log(FaultKind::Members, name, since_ns, "the leader committed the change")
 }
 
@@ -231,7 +232,7 @@ pub fn transfer(cx: &mut Context<'_>) -> Step {
 
 /// Logs a transfer that began at `since_ns`, and whose result a probe has shown.
 pub(crate) fn log_transfer(cx: &mut Context<'_>, old: NodeId, new: NodeId, since_ns: u64) -> Step {
-    let name = format!("transfer g{} from {old} to {new}", cx.group);
+    let name = format!("transfer{} from {old} to {new}", cx.capabilities.group_phrase(" ", cx.group));
     cx.log(FaultKind::Transfer, name, since_ns, "the new leader reports it")
 }
 

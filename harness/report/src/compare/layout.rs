@@ -1,19 +1,18 @@
-//! A comparison as tables, for the terminal and for a page.
+//! A comparison of two runs or two nights as tables, for the terminal and for a page.
 
-use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use maud::{Html, html};
 use ordeal_base::text::head;
-use ordeal_history::display::{moment, printable};
+use ordeal_history::display::printable;
 use ordeal_output::escape::ends;
 
 use super::difference::MarkedText;
-use super::{Comparison, Latency, Template};
 use crate::markup::{self, Text, cell};
 use crate::page::Heading;
 
-const SIDES: [&str; 2] = ["A", "B"];
+pub(super) const SIDES: [&str; 2] = ["A", "B"];
 /// The rows of a table, in the terminal and on a page.
 const TEXT_ROWS_MAX: usize = 8;
 const PAGE_ROWS_MAX: usize = 100;
@@ -27,26 +26,61 @@ const PAGE_COMMON_CHARS: usize = 200;
 const UNMARKED_CHARS_MAX: usize = 16;
 const SETTINGS_TITLE: &str = "Settings that differ";
 
-struct Section {
-    title: String,
-    header: [&'static str; 3],
-    rows: Vec<[String; 3]>,
-    /// Whether it has every row in the terminal too.
-    is_whole: bool,
+const BUILD_TITLE: &str = "Build of the system";
+
+/// The values of the settings that differ. `None` means that a side lacks one.
+pub type Differences = BTreeMap<String, [Option<String>; 2]>;
+
+/// Everything that is shown of a comparison.
+pub struct Layout {
+    pub title: &'static str,
+    pub names: [String; 2],
+    /// The outcome of each side in a few words, and in a sentence.
+    pub verdicts: [String; 2],
+    pub headlines: [String; 2],
+    pub builds: [Option<String>; 2],
+    pub settings: Differences,
+    pub sections: Vec<Section>,
+    pub warnings: Vec<String>,
 }
 
-impl Comparison {
+/// A table.
+pub struct Section {
+    pub(super) title: String,
+    pub(super) header: [&'static str; 3],
+    pub(super) rows: Vec<[String; 3]>,
+    /// Whether it has every row in the terminal too.
+    pub(super) is_whole: bool,
+}
+
+impl Section {
+    /// Returns a table with a column for each side, and then one named `subject`.
+    pub fn new(title: &str, subject: &'static str, rows: Vec<[String; 3]>) -> Section {
+        Section { title: title.to_owned(), header: [SIDES[0], SIDES[1], subject], rows, is_whole: false }
+    }
+
+    /// Like [`Section::new`], for a table that a terminal does not shorten.
+    pub fn whole(title: &str, subject: &'static str, rows: Vec<[String; 3]>) -> Section {
+        Section { is_whole: true, ..Section::new(title, subject, rows) }
+    }
+}
+
+impl Layout {
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = String::new();
-        for (side, (run, outcome)) in SIDES.iter().zip(self.runs.iter().zip(&self.outcomes)) {
-            let headline = outcome.to_string();
+        for (side, (name, headline)) in SIDES.iter().zip(self.names.iter().zip(&self.headlines)) {
             let headline = head(headline.lines().next().unwrap_or_default(), 2 * TEXT_CHARS);
-            let _ = writeln!(text, "{side}  {}\n   {}", printable(run), printable(&headline));
+            let _ = writeln!(text, "{side}  {}\n   {}", printable(name), printable(&headline));
+        }
+        let (change, builds) = self.build_change();
+        let _ = writeln!(text, "\n{BUILD_TITLE}: {change}");
+        for line in builds {
+            let _ = writeln!(text, "  {}", printable(&line));
         }
         text += &self.settings_text();
-        for Section { title, header, rows, is_whole } in self.sections() {
-            let count = if is_whole { rows.len() } else { rows.len().min(TEXT_ROWS_MAX) };
+        for Section { title, header, rows, is_whole } in &self.sections {
+            let count = if *is_whole { rows.len() } else { rows.len().min(TEXT_ROWS_MAX) };
             let shorten = |[one, other, last]: &[String; 3]| {
                 let cells = [head(one, CELL_CHARS), head(other, CELL_CHARS), ends(last, TEXT_CHARS)];
                 cells.map(|cell| printable(&cell))
@@ -66,33 +100,50 @@ impl Comparison {
         text
     }
 
-    /// Returns a page on which the runs have these names and addresses.
+    /// Returns a page on which the sides have these names and addresses.
     #[must_use]
     pub fn html(&self, links: &[(String, String); 2]) -> String {
-        let sentence = format!("A: {}. B: {}.", self.outcomes[0].title, self.outcomes[1].title);
+        let sentence = format!("A: {}. B: {}.", self.verdicts[0], self.verdicts[1]);
+        let (change, builds) = self.build_change();
         let body = html! {
-            @for (side, ((name, address), outcome)) in SIDES.iter().zip(links.iter().zip(&self.outcomes)) {
+            @for (side, ((name, address), headline)) in SIDES.iter().zip(links.iter().zip(&self.headlines)) {
                 p {
                     b { (side) } " " a href=(Text(address)) { (cell(name)) }
                     br;
-                    (markup::sentence(&outcome.to_string()))
+                    (markup::sentence(headline))
                 }
             }
             (markup::list("Warnings", &self.warnings))
             div.pairs {
+                h2 #build { (BUILD_TITLE) ": " (change) }
+                @for line in &builds { (markup::note(line)) }
                 (self.settings_html())
-                @for Section { title, header, rows, .. } in self.sections() {
-                    h2 { (cell(&title)) }
+                @for Section { title, header, rows, .. } in &self.sections {
+                    h2 { (cell(title)) }
                     @if rows.is_empty() {
                         (markup::note("None."))
                     } @else {
-                        (markup::table(&header, rows.iter().take(PAGE_ROWS_MAX)))
+                        (markup::table(header, rows.iter().take(PAGE_ROWS_MAX)))
                         (markup::omitted(rows.len(), PAGE_ROWS_MAX))
                     }
                 }
             }
         };
-        Heading::plain("Two runs compared", &sentence).page("ordeal", &[body])
+        Heading::plain(self.title, &sentence).page("ordeal", &[body])
+    }
+
+    /// Says in a word whether the code under test has changed, and lists the builds.
+    fn build_change(&self) -> (&'static str, Vec<String>) {
+        let line = |(side, build): (&&str, &Option<String>)| {
+            format!("{side}  {}", build.as_deref().unwrap_or("not recorded"))
+        };
+        let both = SIDES.iter().zip(&self.builds).map(line).collect();
+        match &self.builds {
+            [Some(one), Some(other)] if one == other => ("unchanged", vec![one.clone()]),
+            [Some(_), Some(_)] => ("changed", both),
+            [None, None] => ("not recorded", Vec::new()),
+            _ => ("not known to be the same", both),
+        }
     }
 
     /// Short values are a table. Long ones stand one above the other, with their differences underlined.
@@ -147,64 +198,18 @@ impl Comparison {
             }
         }
     }
+}
 
-    fn sections(&self) -> Vec<Section> {
-        let section = |title: &str, last, is_whole, rows: Vec<[String; 3]>| Section {
-            title: title.to_owned(),
-            header: [SIDES[0], SIDES[1], last],
-            rows,
-            is_whole,
-        };
-        let operations = [
-            ("completed operations", self.operations.map(|it| it.completed)),
-            ("failed operations", self.operations.map(|it| it.failed)),
-            ("unknown operations", self.operations.map(|it| it.unknown)),
-        ];
-        let operations = operations.map(|(name, counts)| row(counts.map(|count| count.to_string()), name));
-        let faults = self
-            .faults
-            .iter()
-            .map(|(kind, counts)| row(counts.map(|count| count.to_string()), &format!("{kind} faults")));
-        let mut sections = vec![section("Counts", "", true, operations.into_iter().chain(faults).collect())];
-        if !self.latency.is_empty() || !self.errors.is_empty() {
-            let latency = self.latency.iter().map(|(function, sides)| row(sides.map(quantiles), function));
-            sections.push(section(
-                "Errors, as a share of all operations",
-                "reason",
-                false,
-                self.error_rows(),
-            ));
-            sections.push(section("Latency of successes, p50 and p99", "function", false, latency.collect()));
+/// Returns the settings that two sides do not share.
+pub fn differing(sides: [&BTreeMap<String, String>; 2]) -> Differences {
+    let mut settings = Differences::new();
+    for (side, all) in sides.into_iter().enumerate() {
+        for (name, value) in all {
+            settings.entry(name.clone()).or_default()[side] = Some(value.clone());
         }
-        for (side, templates) in SIDES.iter().zip(&self.templates) {
-            sections.push(Section {
-                title: format!("Log lines that only {side} has"),
-                header: ["lines", "first", "template, with # for numbers"],
-                rows: templates.iter().map(template_row).collect(),
-                is_whole: false,
-            });
-        }
-        sections
     }
-
-    /// Returns the reasons that only one run has, and then the most frequent.
-    fn error_rows(&self) -> Vec<[String; 3]> {
-        let mut errors = Vec::from_iter(&self.errors);
-        errors.sort_by_key(|(_, [one, other])| (one.min(other) > &0, Reverse(one + other)));
-        let share = |side: usize, count: usize| {
-            let all = self.operations[side];
-            let all = (all.completed + all.failed + all.unknown).max(count);
-            if count == 0 {
-                "0".to_owned()
-            } else {
-                format!("{count} ({:.1}%)", 100.0 * count as f64 / all as f64)
-            }
-        };
-        errors
-            .iter()
-            .map(|(reason, counts)| row([0, 1].map(|side| share(side, counts[side])), reason))
-            .collect()
-    }
+    settings.retain(|_, [one, other]| one != other);
+    settings
 }
 
 /// Returns the values of a setting, with a dash for one that is absent. A hyphen would match that of a flag.
@@ -212,15 +217,7 @@ fn shown(values: &[Option<String>; 2]) -> [&str; 2] {
     values.each_ref().map(|value| value.as_deref().unwrap_or("–"))
 }
 
-fn row([one, other]: [String; 2], name: &str) -> [String; 3] {
+/// Returns a row that has a value of each side.
+pub fn row([one, other]: [String; 2], name: &str) -> [String; 3] {
     [one, other, name.to_owned()]
-}
-
-fn quantiles(latency: Option<Latency>) -> String {
-    latency.map_or_else(|| "-".to_owned(), |it| format!("{:.1} ms, {:.1} ms", it.p50_ms, it.p99_ms))
-}
-
-fn template_row(Template { template, count, first }: &Template) -> [String; 3] {
-    let time = first.at_ns.map(|at_ns| format!(" at {}", moment(at_ns))).unwrap_or_default();
-    [count.to_string(), format!("{}{time}", first.node.as_deref().unwrap_or_default()), template.clone()]
 }
