@@ -1,4 +1,4 @@
-"""Times `ordeal check` against `md5sum` on valid and invalid histories of one register, for each given binary."""
+"""Times `ordeal check` and `ordeal show --by` against `md5sum` on valid and invalid histories of one register."""
 
 import argparse
 import random
@@ -74,7 +74,7 @@ def main() -> None:
     args = parser.parse_args()
     cases = [(Shape(100_000, 50, 10_000, values=5), 0), (Shape(100_000, 100, 50), 0)]
     cases += [(Shape(1_000_000, 100, 50), seed) for seed in range(args.seeds)]
-    print("operations", "values", "seed", "history", "md5sum", *args.binaries, sep="\t")
+    print("operations", "values", "seed", "history", "command", "md5sum", *args.binaries, sep="\t")
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory, "history.edn")
         for shape, seed in cases:
@@ -85,10 +85,12 @@ def main() -> None:
                     make_stale(lines)
                 path.write_text("".join(lines))
                 base = seconds(["md5sum", str(path)], 0, args.rounds)
-                times = [seconds([it, "check", str(path), "-m", "register"], code, args.rounds) for it in args.binaries]
-                cells = [f"{it:.2f} s ({it / base:.1f} times)" for it in times]
-                row = [shape.operations, shape.values or "unique", seed, name, f"{base:.2f} s", *cells]
-                print(*row, sep="\t", flush=True)
+                for words, exit_code in [(["check"], code), (["show", "--by", "node,function,outcome"], 0)]:
+                    flags = [*words, str(path), "-m", "register"]
+                    times = [seconds([binary, *flags], exit_code, args.rounds) for binary in args.binaries]
+                    cells = [f"{it:.2f} s ({it / base:.1f} times)" for it in times]
+                    row = [shape.operations, shape.values or "unique", seed, name, words[0], f"{base:.2f} s", *cells]
+                    print(*row, sep="\t", flush=True)
 
 
 if __name__ == "__main__":

@@ -106,6 +106,7 @@ def test_a_passing_and_a_failing_run():
     output("check", "check latest")
     output("list", "list")
     output("logs", "logs latest")
+    output("show-count", "show latest --by node,function,outcome,error,fault")
     output("compare", "compare", passing["dir"], failing["dir"])
     output("replay", "replay --times 1", passing["dir"])
     Path("limit.schedule").write_text("set nodes 1\nset time 1s\nset require-ops 1000000\n")

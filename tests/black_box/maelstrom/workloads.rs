@@ -81,7 +81,7 @@ fn every_example_passes_even_the_strict_checks() {
 fn every_bug_has_a_counterexample() {
     concurrently(WORKLOADS, |fixture, (workload, flags, counterexample)| {
         fixture.example_until(workload, &format!("{flags} broken"), 200).exits(10);
-        let shown = fixture.run("show latest").stdout;
+        let shown = fixture.run("show latest -v").stdout;
         assert!(shown.contains(counterexample), "{shown}");
     });
 }

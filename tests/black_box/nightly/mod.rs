@@ -166,6 +166,7 @@ fn a_failure_is_new_and_shrunk_then_known_then_no_longer_seen() {
 
     let second = fixture.report(&format!("{line} --fail-fast"));
     assert_eq!(second["profiles"]["quick"]["runs"], 0, "the stored schedule runs first");
+    assert!(!fixture.read("s/index.html").contains(" goals"), "a replay says nothing about coverage");
     assert_fields(&second["groups"][0], &json!({"id": group["id"], "status": "known", "fails_night": true}));
 
     let third = fixture.night("s", "", "passed");
@@ -300,7 +301,7 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
     fixture.write("probe.html", &format!("{}<script>{script}</script>", fixture.read("all/index.html")));
     let page = json(browser.dom(&fixture.path("probe.html"), "").rsplit('@').nth(1).unwrap());
     assert_fields(&page, &json!({"headings": ["Findings", "Figures", "Coverage", "Trend"], "images": 0}));
-    let schedule = fixture.path("all/schedules").canonicalize().unwrap();
+    let schedule = fixture.path("all/schedule-versions").canonicalize().unwrap();
     assert!(
         page["command"].as_str().unwrap().contains(&format!("--schedule={}/", schedule.display())),
         "{page}"

@@ -121,7 +121,7 @@ fn each_entry_of_the_cause_leads_to_its_operation_node_and_moment_also_after_a_r
     assert_ne!(assert_restored(&mut tab)["theme"], start["theme"]);
     tab.press(&["n", "0", "ArrowDown", "4"]);
     tab.click("#pager button", "next");
-    tab.fill("#filter", "outcome:");
+    tab.fill("#filter", "outcome:ok");
     assert_ne!(assert_restored(&mut tab)["culprit"], start["culprit"]);
 
     // On a phone, the text of the line and the calls of the counterexample are on the screen.

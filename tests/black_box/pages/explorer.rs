@@ -24,6 +24,11 @@ const LISTED: &str = "{ const button = (name) => [...document.querySelectorAll('
     }
     [...ids] }";
 
+/// Returns the rows of the Counts pane: their values, their outcomes and their latencies.
+const COUNTED: &str =
+    "[...document.querySelectorAll('#count-table tbody tr')].map((row) => JSON.parse(row.dataset.figures))";
+const DIMENSIONS: [&str; 4] = ["node,outcome", "fault,error", "error,function", "outcome,fault,node"];
+
 /// A linear congruential generator, so that a failure repeats.
 struct Random(u64);
 
@@ -39,7 +44,7 @@ impl Random {
 }
 
 /// Returns a valid Jepsen history of 200 operations. A fifth do not succeed, and every fourth 20 have a partition.
-fn history(is_transactional: bool, base_ns: u64, step_ns: u64) -> String {
+pub(super) fn history(is_transactional: bool, base_ns: u64, step_ns: u64) -> String {
     let (mut random, mut text, mut index, mut time) = (Random(1), String::new(), 1_000, base_ns);
     let mut entry = |steps: u64, fields: String| {
         (index, time) = (index + 1, time + steps * step_ns);
@@ -106,7 +111,10 @@ fn filter(random: &mut Random, base_ns: u64, step_ns: u64) -> String {
             6 => format!("latency:{sign}{}{unit}", random.below(10) * step_ns),
             7 => format!("error:{}", random.pick(&["TIMED", "refused", "\"\"", "Ü", "503"])),
             8 => format!("reason:{}", json!(random.pick(&["timed out", "status 503", HOSTILE]))),
-            9 => format!("fault:{}", random.pick(&["any", "partition", "\"split n1\"", "kill", "n2"])),
+            9 => format!(
+                "fault:{}",
+                random.pick(&["any", "partition", "\"split n1\"", "kill", "n2", "partition#2"])
+            ),
             10 => format!("index:{}..{}", 1_000 + random.below(200), random.pick(&["", "1300"])),
             11 => format!("id:{sign}{} value:{}", random.below(200), random.below(10)),
             12 => random
@@ -122,7 +130,7 @@ fn filter(random: &mut Random, base_ns: u64, step_ns: u64) -> String {
 }
 
 /// Writes a history, and opens its report.
-fn open(text: &str, flags: &str) -> Option<(Example, Tab)> {
+pub(super) fn open(text: &str, flags: &str) -> Option<(Example, Tab)> {
     let (example, mut tab) = (Example::empty(), Tab::new()?);
     example.write("history.edn", text);
     example.run(format!("report history.edn {flags}").trim_end()).exits(0);
@@ -130,11 +138,11 @@ fn open(text: &str, flags: &str) -> Option<(Example, Tab)> {
     Some((example, tab))
 }
 
-fn url(page: &Path) -> String {
+pub(super) fn url(page: &Path) -> String {
     format!("file://{}", page.display())
 }
 
-fn listed(tab: &mut Tab) -> BTreeSet<u64> {
+pub(super) fn listed(tab: &mut Tab) -> BTreeSet<u64> {
     serde_json::from_value(tab.eval(LISTED)).unwrap()
 }
 
@@ -159,6 +167,31 @@ fn compare(tab: &mut Tab, show: &dyn Fn() -> Command, filters: impl Iterator<Ite
     selective
 }
 
+/// Asserts that the page and `show --by` count the operations of a filter alike.
+pub(super) fn compare_counts(tab: &mut Tab, show: &dyn Fn() -> Command, filter: &str) {
+    for by in DIMENSIONS {
+        tab.eval(&format!("location.hash = new URLSearchParams({})", json!({"where": filter, "count": by})));
+        let mut rows = Vec::new();
+        for row in
+            execute(show().args(["--json", "--where", filter, "--by", by])).exits(0).stdout.lines().map(json)
+        {
+            let mut cells =
+                Vec::from_iter(by.split(',').map(|name| json!(row[name].as_str().unwrap_or_default())));
+            cells.extend(["ok", "failed", "unknown"].map(|name| row[name].clone()));
+            if row["latency"].is_object() {
+                cells.extend(["p50_ns", "p99_ns", "max_ns"].map(|name| row["latency"][name].clone()));
+            }
+            rows.push(cells);
+        }
+        assert!(!rows.is_empty(), "{filter} selects nothing");
+        tab.wait(&format!(
+            "document.querySelector('#count-table th').textContent === {:?}",
+            by.split(',').next().unwrap()
+        ));
+        assert_eq!(tab.eval(COUNTED), json!(rows), "{filter} by {by}");
+    }
+}
+
 #[test]
 fn the_page_and_the_terminal_select_the_same_operations() {
     compare_random_filters(21);
@@ -178,6 +211,7 @@ fn compare_random_filters(count: usize) {
         let filters = (0..count).map(|_| filter(&mut random, base_ns, step_ns));
         let selective = compare(&mut tab, &show, filters);
         assert!(14 * selective > 5 * count, "{flags}: only {selective} of {count} filters are selective");
+        compare_counts(&mut tab, &show, "-id:7");
         assert_eq!(tab.eval("[window.injected, document.images.length]"), json!([null, 0]));
     }
 }
@@ -197,6 +231,7 @@ fn they_agree_on_a_run_with_faults_and_roles() {
     let filters =
         ["fault:worker1", "-fault:any", "time:2s..3.5s", "latency:>5ms", "submit", "node:db", "c1 ok"];
     assert!(compare(&mut tab, &show, filters.map(str::to_owned).into_iter()) >= 4);
+    compare_counts(&mut tab, &show, "fault:any");
 }
 
 #[test]
@@ -210,7 +245,7 @@ fn a_filter_narrows_every_view_and_a_link_restores_it() {
     assert_eq!(tab.text("#error-status"), format!("{count} operations did not succeed."));
     tab.wait(&format!("document.getElementById('picture').dataset.drawn === '{count}'"));
     tab.click("#splits button", "by node");
-    assert_eq!(tab.text("#series").lines().count(), 2, "the errors name one node");
+    assert_eq!(tab.text("#series"), "n2", "the errors name one node");
 
     tab.fill("#filter", "f:read outcome:");
     assert!(tab.text("#filter-status").contains("needs a value"));
@@ -269,10 +304,10 @@ fn lanes_faults_and_logical_times_are_named_as_the_history_has_them() {
     let lanes = "document.getElementById('picture').dataset.laneNames";
     tab.wait(&format!("{lanes} === 'c2…c5'"));
     tab.hover("#lanes", 0.5, 32.0);
-    tab.wait("document.getElementById('panel').innerText.startsWith('isolated {far-away.example')");
+    tab.wait("document.getElementById('panel').innerText.startsWith('fault#1: isolated {far-away.example')");
     tab.hover("#plot", 0.99, 100.0);
-    tab.wait("document.getElementById('plot-readout').innerText.includes('read 1/step')");
-    assert!(tab.text("#operation-table tbody").contains("line 4→5\t7\t2 steps"));
+    tab.wait("document.getElementById('plot-readout').innerText.includes('read 1/time unit')");
+    assert!(tab.text("#operation-table tbody").contains("line 4→5\t7\t2 time units"));
     tab.eval("location.hash = 'zoom=6..9'");
     tab.wait(&format!("{lanes} === 'c5'"));
 }

@@ -71,6 +71,11 @@ fn a_night_is_shown_as_it_is_and_its_runs_are_followed_to_their_end() {
     assert!(fs::read_to_string(kept.join("report.html")).unwrap().contains("<mark>This is the night"));
     assert_eq!((count("verdict=canary"), count("kind=run&verdict=failed")), (1, 0));
 
+    // The page of the night follows it too.
+    let Some(mut night_tab) = Tab::new() else { return };
+    night_tab.open(&server.url("/ordeal-nightly/index.html"));
+    assert!(night_tab.text("h1").starts_with("Running") && night_tab.text("#following").contains("follows"));
+
     // It says so if the night deletes the run.
     follow_run(&mut tab, &server);
     assert!(
@@ -79,6 +84,7 @@ fn a_night_is_shown_as_it_is_and_its_runs_are_followed_to_their_end() {
     );
     terminate(night);
     tab.wait("document.querySelector('h1').innerText === 'This run has ended'");
+    night_tab.wait("document.querySelector('h1').innerText.startsWith('Unfinished')");
     tab.click("#night a", "");
     tab.wait("document.querySelector('h1').innerText.startsWith('Unfinished')");
 
@@ -116,6 +122,6 @@ fn a_night_is_shown_as_it_is_and_its_runs_are_followed_to_their_end() {
         fs::write(path, record.to_string()).unwrap();
     }
     let list = Server::spawn(fixture.command("serve --port 0")).get("/?kind=night", 200);
-    let position = |link: &str| list.find(link).expect(link);
+    let position = |link: &str| list.find(&format!("href=\"{link}")).expect(link);
     assert!(position("/ordeal-nightly/index.html") < position("/ordeal-nightly/pages/"), "{list}");
 }

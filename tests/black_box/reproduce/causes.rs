@@ -127,7 +127,7 @@ fn a_lost_element_leads_to_the_fault_before_its_first_miss_and_to_the_line_that_
     let best = &diagnosis["rare_lines"][0];
     let line = format!("no snapshot holds {}", best["mentions"].as_str().unwrap());
     assert!(best["text"].as_str().unwrap().ends_with(&line) && best["first_after"].is_string(), "{best}");
-    for output in [text, example.run("show").exits(0).stdout] {
+    for output in [text, example.run("show -v").exits(0).stdout] {
         assert_eq!(output.matches(&line).count(), 1, "{output}");
     }
 }
@@ -228,7 +228,7 @@ fn every_place_describes_the_shrunk_run_and_names_what_its_power_loss_undid() {
     let change = shrunk["diagnosis"]["unsynced"][0]["changes"][0].as_str().unwrap();
     assert!(change.ends_with(" of log"), "{change}");
 
-    let shown = example.run("show moved").exits(0).stdout;
+    let shown = example.run("show moved -v").exits(0).stdout;
     for part in ["shrunk from 1 fault to 1", "moved/shrunk-run", &written(shrunk), change] {
         assert!(shown.contains(part), "{part}: {shown}");
     }

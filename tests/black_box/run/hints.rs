@@ -23,6 +23,7 @@ const PRINTED_BY: &[(&str, &[&str])] = &[
     ("harness/system/src/file/reconfigure", &["cluster"]),
     ("harness/results/src/verdict/rules", &["maelstrom"]),
     ("harness/src/cli/check", &["check"]),
+    ("harness/src/cli/compare", &["compare"]),
     ("harness/src/cli/convert", &["convert"]),
     ("harness/src/cli/crash_test", &["crash-test"]),
     ("harness/src/cli/export", &["export"]),

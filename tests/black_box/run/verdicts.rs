@@ -50,7 +50,7 @@ fn the_last_line_the_report_and_the_list_name_the_crash() {
     }
     let code = "if name == 'n2' and starts == 1: os.abort()";
     let example = system(REGISTER, code, KILL_N2);
-    for text in [example.run("run --schedule schedule").exits(12).stdout, example.run("show").stdout] {
+    for text in [example.run("run --schedule schedule").exits(12).stdout, example.run("show -v").stdout] {
         let last = text.lines().rfind(|line| !line.starts_with(' ')).unwrap();
         assert!(last.starts_with("cluster failure: n2 ") && last.contains("SIGABRT"), "{text}");
         assert!(text.contains("\n  history      valid: ") && !text.contains("\nvalid"), "{text}");

@@ -87,7 +87,7 @@ fn two_leaders_and_a_node_without_writes_fail_a_run_which_also_warns_of_a_dead_t
 
     let report = example.read("ordeal-runs/latest/report.html");
     assert!(report.contains("write gap"));
-    for text in [brief, example.run("show").stdout, summary.to_string(), report] {
+    for text in [brief, example.run("show -v").stdout, summary.to_string(), report] {
         for evidence in ["KeyError", "2 leaders", "n2 did not recover"] {
             assert!(text.contains(evidence), "`{evidence}` is not in {text}");
         }

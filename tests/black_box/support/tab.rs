@@ -148,6 +148,7 @@ impl Tab {
             let (code, text) = match key {
                 "Tab" => (9, ""),
                 "Enter" => (13, "\r"),
+                "Escape" => (27, ""),
                 _ => (0, ""),
             };
             for kind in ["keyDown", "keyUp"] {

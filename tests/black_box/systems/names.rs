@@ -72,7 +72,7 @@ fn output_has_names_while_json_and_the_nodes_words_keep_their_numbers() {
     let crash = "broker1 exited unexpectedly";
     assert!(output.stderr.contains(crash), "{}", output.stderr);
     assert!(output.stdout.contains(crash) && output.stdout.contains("n1 did this"), "{}", output.stdout);
-    let shown = example.run("show").exits(0).stdout;
+    let shown = example.run("show -v").exits(0).stdout;
     assert!(shown.contains("kill broker1 (verified") && shown.contains("crash of broker1"), "{shown}");
 
     let logs = example.run("logs --node worker").exits(0).stdout;
