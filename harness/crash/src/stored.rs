@@ -67,12 +67,13 @@ impl StoredTest {
     /// Finds a test by its name or path, or by that of one of its findings.
     #[must_use]
     pub fn find(store: &Path, name: &str) -> Option<StoredTest> {
+        // The directory of a store may be a link.
         let tests = store.join(CRASH_TESTS).canonicalize().ok();
+        let is_store_of_tests = |dir: &Path| dir.ends_with(CRASH_TESTS) || Some(dir) == tests.as_deref();
         StoredTest::candidates(store, name).into_iter().find_map(|path| {
             let path = path.canonicalize().ok().filter(|path| path.is_dir())?;
-            let is_test = |dir: &&Path| {
-                dir.join(RESULT).is_file() || (tests.is_some() && dir.parent() == tests.as_deref())
-            };
+            let is_test =
+                |dir: &&Path| dir.join(RESULT).is_file() || dir.parent().is_some_and(is_store_of_tests);
             path.ancestors().take(2).find(is_test).map(|dir| StoredTest { dir: dir.to_owned() })
         })
     }

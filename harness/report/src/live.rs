@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use maud::{Html, html};
+use ordeal_history::display::counted;
 use ordeal_results::artifacts::{Event, RunDir, RunState, named_events, spans};
 use serde::Serialize;
 use serde_json::Value;
@@ -43,8 +44,10 @@ pub fn page(dir: &RunDir) -> anyhow::Result<String> {
     let name = dir.name();
     let settings = dir.read_plan()?.settings;
     let about = format!(
-        "{name} · {}-node cluster, {} clients, workload {}",
-        settings.nodes, settings.clients, settings.workload
+        "{name} · {}-node cluster, {}, workload {}",
+        settings.nodes,
+        counted(settings.clients as usize, "client"),
+        settings.workload
     );
     let upper = html! { (FRAME) div.toolbar { (FILTER) } };
     let panes = html! { (PLOTS) (TABLE) (COUNTS) (VALUES) };

@@ -89,7 +89,9 @@ impl Heading {
     /// Returns the sentence without the verdict that it may begin with, which stands beside it.
     fn lead(&self) -> String {
         match self.sentence.split_once(": ") {
-            Some((start, rest)) if start.eq_ignore_ascii_case(&self.verdict) => full_stop(rest),
+            Some((start, rest)) if start.eq_ignore_ascii_case(&self.verdict) || start == "Invalid" => {
+                full_stop(rest)
+            }
             _ => self.sentence.clone(),
         }
     }

@@ -1,6 +1,7 @@
 //! The sections that only a run has: its settings, metrics, coverage and faults.
 
 use maud::{Html, html};
+use ordeal_history::display::counted;
 use ordeal_lab::LabKind;
 use ordeal_plan::{ReadLevel, seconds};
 use ordeal_results::artifacts::withheld::Withheld;
@@ -26,9 +27,9 @@ pub(super) fn settings(run: &RunResult) -> Html {
             (format!("scenario {name}"), format!("ordeal run --scenario {name} --seed {}", settings.seed))
         }
         None => {
-            let clients = settings.clients;
+            let clients = counted(settings.clients as usize, "client");
             let time = seconds(settings.time_ms);
-            let mut load = format!("{clients} clients, {time}, workload {}", settings.workload);
+            let mut load = format!("{clients}, {time}, workload {}", settings.workload);
             // A system that takes no `--read-level` has the default here, however it reads.
             if settings.read_level != ReadLevel::Linearizable {
                 load += &format!(", {} reads", settings.read_level);

@@ -200,7 +200,15 @@ impl Interner {
 }
 
 pub(super) fn is_logical(entries: &[&dyn Entry]) -> bool {
-    let from_ns = entries.iter().map(|op| op.facts().invoked_ns).min().unwrap_or(0);
-    let until_ns = entries.iter().map(|op| op.facts().end_ns()).max().unwrap_or(0);
-    until_ns - from_ns < LOGICAL_GAP_MAX_NS * entries.len() as u64
+    let length_max_ns = LOGICAL_GAP_MAX_NS * entries.len() as u64;
+    let mut from_ns = u64::MAX;
+    let mut until_ns = 0;
+    for facts in entries.iter().map(|op| op.facts()) {
+        from_ns = from_ns.min(facts.invoked_ns);
+        until_ns = until_ns.max(facts.end_ns());
+        if until_ns - from_ns >= length_max_ns {
+            return false;
+        }
+    }
+    !entries.is_empty()
 }

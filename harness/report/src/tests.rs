@@ -214,8 +214,13 @@ fn a_valid_run_shows_the_whole_run_and_every_fault() {
         [began(0, FaultKind::Kill, "kill n3", 500), began(1, FaultKind::Pause, "pause n1", 900)].concat();
     let html = html(&concluded(summary(RunVerdict::Valid, sentence, vec![]), operations, events));
     check_markup(&html);
-    assert!(html.contains("<h1>✓ Valid</h1>") && html.contains(sentence));
-    assert!(html.contains("<td>kill n3</td><td>0.500 s</td>") && html.contains("<td>1.400 s</td>"));
+    assert!(
+        html.contains("<h1>✓ Valid</h1>") && html.contains(">10505 operations on 7 keys are linearizable.<")
+    );
+    assert!(html.contains(
+        "<td>kill n3</td><td data-label=\"id\">kill#1</td><td data-label=\"requested\">0.500 s</td>"
+    ));
+    assert!(html.contains("\">1.400 s</td>"));
     assert!(!html.contains("id=\"proof\""));
     assert!(html.contains("ordeal replay /runs/2026-11-22T07-00-12-seed42"));
     assert_eq!(html.matches("\"isFault\":true").count(), 2, "both faults are embedded");
@@ -401,10 +406,12 @@ fn availability_follows_the_verdict_and_links_to_the_timeline() {
     let html = html(&concluded(late, operations, events));
     check_markup(&html);
     assert!(
-        html.contains("<td><a href=\"#picture\" data-band=\"0\">kill n3</a></td><td>0.500 s</td>"),
+        html.contains(
+            "<td><a href=\"#picture\" data-band=\"0\">kill n3</a></td><td data-label=\"began\">0.500 s</td>"
+        ),
         "a link"
     );
-    assert!(html.contains("<td>1.234 s (s3)</td>") && html.contains("\"index\":0"));
+    assert!(html.contains("\">1.234 s (s3)</td>") && html.contains("\"index\":0"));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::mem::ManuallyDrop;
 use std::ops::RangeInclusive;
 
 use anyhow::anyhow;
@@ -49,7 +50,8 @@ impl<'a> View<'a> {
 
     pub(super) fn operations(&self) -> CommandResult {
         let args = self.args;
-        let file = self.subject.listing(&[])?;
+        // The process is about to end, which frees a million values much faster.
+        let file = ManuallyDrop::new(self.subject.listing(&[])?);
         warn(&file.warnings);
         let entries = file.operations.entries();
         if args.history.key.is_empty() && !args.selects() && args.limit.is_none() {

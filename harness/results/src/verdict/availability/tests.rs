@@ -147,8 +147,8 @@ fn a_reply_in_flight_is_not_the_first_success() {
     let metrics = builder.measure(5_000, 6_000);
     assert_eq!(metrics.first, over(1_700, None));
     // Measured from the first request after the success at 5,001.
-    assert_eq!(metrics.gap, over(1_690, Some(0)));
-    assert_eq!(metrics.recover, over(700, Some(0)));
+    assert_eq!(metrics.gap, over(1_690, None));
+    assert_eq!(metrics.recover, over(700, None));
     assert_eq!(
         (metrics.lost_permille, metrics.normal),
         (None, None),
@@ -163,8 +163,8 @@ fn immediate_failures_count_as_unavailable() {
     (500..800).for_each(|at| builder.add(0, at * 10, at * 10, Status::Failed));
     builder.steady(0, 8_000, 20_000);
     let metrics = builder.measure(5_000, 7_000);
-    assert_eq!(metrics.gap, over(3_002, Some(0)));
-    assert_eq!(metrics.recover, over(1_002, Some(0)));
+    assert_eq!(metrics.gap, over(3_002, None));
+    assert_eq!(metrics.recover, over(1_002, None));
     assert_eq!(metrics.lost_permille, Some(1_000));
     assert_eq!(metrics.first, over(3_002, None));
 }
@@ -194,8 +194,8 @@ fn waits_are_lower_bounds_if_a_shard_never_recovers() {
     (500..1_999).for_each(|at| builder.add(0, at * 10, at * 10 + 5, Status::Failed));
     let metrics = builder.measure(5_000, 7_000);
     assert_eq!(metrics.first, at_least(15_000, None));
-    assert_eq!(metrics.gap, at_least(14_985, Some(0)));
-    assert_eq!(metrics.recover, at_least(12_985, Some(0)));
+    assert_eq!(metrics.gap, at_least(14_985, None));
+    assert_eq!(metrics.recover, at_least(12_985, None));
     assert_eq!(metrics.normal, at_least(12_500, None));
     // Requests stop after three seconds, so the time of recovery is unknown.
     let mut builder = Builder::default();
@@ -203,13 +203,13 @@ fn waits_are_lower_bounds_if_a_shard_never_recovers() {
     (500..800).for_each(|at| builder.add(0, at * 10, at * 10 + 5, Status::Failed));
     builder.add(0, 15_000, 15_002, Status::Ok);
     let metrics = builder.measure(5_000, 7_000);
-    assert_eq!((metrics.gap, metrics.recover), (at_least(2_995, Some(0)), at_least(995, Some(0))));
+    assert_eq!((metrics.gap, metrics.recover), (at_least(2_995, None), at_least(995, None)));
     // A request that never returned is pending until the end.
     let mut builder = Builder::default();
     builder.steady(0, 0, 5_000);
     builder.add(0, 5_500, 5_500, Status::Unknown);
     builder.operations.last_mut().expect("just added").returned = None;
-    assert_eq!(builder.measure(5_000, 7_000).recover, at_least(13_000, Some(0)));
+    assert_eq!(builder.measure(5_000, 7_000).recover, at_least(13_000, None));
 }
 
 #[test]
@@ -219,8 +219,8 @@ fn an_instantaneous_fault_is_measured_over_a_second() {
     builder.add(0, 5_000, 5_302, Status::Ok);
     builder.steady(0, 5_310, 20_000);
     let metrics = builder.measure(5_000, 5_000);
-    assert_eq!((metrics.first, metrics.gap), (over(302, None), over(302, Some(0))));
-    assert_eq!((metrics.recover, metrics.lost_permille), (over(302, Some(0)), Some(300)));
+    assert_eq!((metrics.first, metrics.gap), (over(302, None), over(302, None)));
+    assert_eq!((metrics.recover, metrics.lost_permille), (over(302, None), Some(300)));
 }
 
 #[test]
