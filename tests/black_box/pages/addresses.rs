@@ -125,6 +125,7 @@ fn each_entry_of_the_cause_leads_to_its_operation_node_and_moment_also_after_a_r
     assert_ne!(assert_restored(&mut tab)["culprit"], start["culprit"]);
 
     // On a phone, the text of the line and the calls of the counterexample are on the screen.
+    tab.click("[data-do=previous]", "");
     tab.resize(420, 800);
     tab.click("#diagnosis a", "the lease has expired");
     wait_for_pane(&mut tab, "log-pane");

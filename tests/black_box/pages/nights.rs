@@ -59,7 +59,7 @@ fn the_command_of_an_earlier_night_repeats_its_own_schedule_from_any_directory()
 
     let mut planned_by = |page: &str| {
         tab.open(&url(&example.path(page)));
-        let command = tab.text(".command").replacen("ordeal", ORDEAL, 1) + " --dry-run";
+        let command = tab.text(".command").trim_end().replacen("ordeal", ORDEAL, 1) + " --dry-run";
         execute(Command::new("sh").args(["-c", &command]).current_dir("/")).exits(0).stdout
     };
     assert!(planned_by(&page).contains("set seed 7\n"));

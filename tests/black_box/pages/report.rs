@@ -214,7 +214,7 @@ fn headline_proof_and_highlights_of_a_run_agree() {
         if let Some((before, _)) = proof.split_once(" cannot come next") {
             assert!(before.ends_with(&format!("#{}", named[0])), "{proof}");
         }
-        for part in ["<th>median</th>", "id=\"operation-table\"", "<h2>Coverage</h2>"] {
+        for part in ["<th>p50</th>", "id=\"operation-table\"", "<h2>Coverage</h2>"] {
             assert!(dom.contains(part), "{strategy}: no {part}");
         }
     }
