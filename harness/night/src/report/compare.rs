@@ -49,7 +49,7 @@ struct ComparedFinding {
     runs: [u64; 2],
 }
 
-/// What a night says about a finding.
+/// The state of a finding in one night.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Presence {

@@ -347,7 +347,10 @@ fn lasting_schedule(dir: &Path, id: &str, schedule: &str) -> Option<PathBuf> {
 
 /// Returns a signature as a sentence. One with masks is replaced by the words of an example, from which it was made.
 fn title(signature: &str, example: &Example) -> String {
-    let Some((class, symptom)) = signature.split_once(": ").filter(|_| signature.contains(MASK)) else {
+    if !signature.contains(MASK) {
+        return signature.to_owned();
+    }
+    let Some((class, symptom)) = signature.split_once(": ") else {
         return signature.to_owned();
     };
     let message =
