@@ -57,8 +57,13 @@ fn the_command_of_an_earlier_night_repeats_its_own_schedule_from_any_directory()
     publish(&example);
     assert!(example.read(&format!("night/schedules/{FINDING}")).contains("seed 4711"));
 
-    let mut planned_by = |page: &str| {
+    // An accepted finding is folded.
+    let unfold = |tab: &mut Tab, page: &str| {
         tab.open(&url(&example.path(page)));
+        tab.click(".group > summary", "stale read");
+    };
+    let mut planned_by = |page: &str| {
+        unfold(&mut tab, page);
         let command = tab.text(".command").trim_end().replacen("ordeal", ORDEAL, 1) + " --dry-run";
         execute(Command::new("sh").args(["-c", &command]).current_dir("/")).exits(0).stdout
     };
@@ -73,7 +78,7 @@ fn the_command_of_an_earlier_night_repeats_its_own_schedule_from_any_directory()
     );
     fs::remove_dir_all(example.path("night/failures")).unwrap();
     publish(&example);
-    tab.open(&url(&example.path(&page)));
+    unfold(&mut tab, &page);
     assert!(
         tab.text(".deleted").contains("have been deleted") && !tab.text(".group").contains("ordeal export")
     );
