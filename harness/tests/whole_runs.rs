@@ -51,7 +51,7 @@ const CASES: [(&str, fn()); 37] = [
     }),
     ("membership_faults_are_refused_without_an_admin_api", refuses_changes),
     ("stale_reads_are_found_and_explained", stale_reads),
-    ("two_leaders_in_one_term_are_found", || invariant_violation(Bug::TwoLeaders, "both lead g1 in term 1")),
+    ("two_leaders_in_one_term_are_found", || invariant_violation(Bug::TwoLeaders, "both lead in term 1")),
     ("replicas_that_differ_are_found", || invariant_violation(Bug::Diverges, "differ")),
     ("the_last_reads_wait_for_an_election", last_reads),
     ("an_unexpected_exit_is_found", crash),
@@ -466,7 +466,7 @@ fn scenario_healthy() {
 fn scenario_two_leaders() {
     let summary = run_scenario("basic-agree", Bug::TwoLeaders);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Unsafe, 10), "{summary:#?}");
-    assert!(summary.sentence.contains("both lead g1 in term 1"), "{}", summary.sentence);
+    assert!(summary.sentence.contains("both lead in term 1"), "{}", summary.sentence);
 }
 
 fn scenario_diverges() {
