@@ -466,7 +466,7 @@ fn scenario_healthy() {
 fn scenario_two_leaders() {
     let summary = run_scenario("basic-agree", Bug::TwoLeaders);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Unsafe, 10), "{summary:#?}");
-    assert!(summary.sentence.contains("both lead in term 1"), "{}", summary.sentence);
+    assert!(summary.sentence.contains("both lead g1 in term 1"), "{}", summary.sentence);
 }
 
 fn scenario_diverges() {

@@ -112,8 +112,11 @@ pub fn cluster_without_its_directory() {
             while cluster(&["status"]) != ExitCode::SUCCESS {
                 Latch::new().wait(Duration::from_millis(20));
             }
+            // It answers while it still writes the files of its start, whose end `env` waits for.
+            let started = cluster(&["env"]);
             std::fs::remove_dir_all(&dir).unwrap();
             interrupt();
+            assert_eq!(started, ExitCode::SUCCESS);
         });
         let node = node.to_str().expect("a UTF-8 path");
         assert_eq!(cluster(&["up", "--net", "proxy", "--node-bin", node]), ExitCode::SUCCESS);
