@@ -18,11 +18,11 @@ fn a_schedule_is_rescaled_and_availability_limits_are_refused() {
 fn a_violation_is_replayed_at_speed_1() {
     let dir = tempfile::tempdir().unwrap();
     let run = |args: &str| execute(ordeal(args.split(' ')).current_dir(&dir));
-    // The violation ends the run, and with it the partition.
-    let fault = "0.1 partition isolate follower for 2m";
+    // The run must not stop at its first violation, which may precede the partition and be of a kind that no replay has.
+    let fault = "0 on answer 20: partition isolate follower for 3";
     let schedule = format!("set nodes 3\nset time {TIME_LIMIT}\nset read-level stale\n{fault}\n");
     std::fs::write(dir.path().join("stale"), schedule).unwrap();
-    let summary = json(&run("run --schedule stale --speed 2 --stop-at-violation --json").exits(10).stdout);
+    let summary = json(&run("run --schedule stale --speed 2 --until faults=1 --json").exits(10).stdout);
     let speed = &summary["coverage"]["speed"];
     assert_eq!((&speed["factor"], &speed["replay"]["result"]), (&2.into(), &"recurred".into()));
     let latest = json(&run("show latest --json").exits(0).stdout);

@@ -100,6 +100,8 @@ fn the_clients_of_the_workload_make_the_final_reads() {
     }
     let example = system(REGISTER, "", "set time 1s\nset keys 3\n0 on answer 20: pause n3 for 0.1");
     example.edit("schedule", "op-timeout 500ms", "op-timeout 20s");
+    // After an error, a client would move to a node whose process it has not used yet.
+    example.edit("server.py", "timeout=0.1", "timeout=20");
     // Each process notes, for each read of the workload, whether it has ever been asked to write.
     let note = "    has_written = request['f'] == 'write' or globals().get('has_written')\n    \
                 open(f'{sys.path[0]}/asked', 'a').write(f\"{bool(has_written)}\\n\" * ('probe' not in request['key']))\n";

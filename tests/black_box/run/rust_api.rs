@@ -197,12 +197,14 @@ fn an_isolation_that_blocks_no_link_makes_the_run_weak() {
 #[ignore = "long"]
 fn an_episode_is_reached_only_if_its_calls_have_an_effect() {
     let store = store();
-    let result = with_script(&store, |cluster| {
+    let resumed = Script(|cluster| {
         let fault = cluster.inject(&pause(cluster.leader()))?;
         cluster.undo(fault)?;
         cluster.serve(1)
     });
-    result.assert_valid();
+    // `serve` waits for a few failover times, and returns at the first write.
+    let patient = short(&store).fault_kinds([FaultKind::Pause]).failover(Duration::from_secs(2));
+    patient.time(Duration::from_secs(2)).nemesis(resumed).execute().assert_valid();
     let result = with_script(&store, |cluster| {
         cluster.inject(&pause(cluster.leader()))?;
         // Replies that were sent before the pause arrive.
