@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use anyhow::Context;
 use ordeal_base::threads::{Lock, concurrently};
@@ -14,6 +15,7 @@ use ordeal_output::waits::Waits;
 use ordeal_system::client_pause::Pause;
 use ordeal_system::{Diagnostic, NodeAccess, NodeRole, System};
 
+use crate::attached::Attached;
 use crate::environment::{Environment, Purpose};
 use crate::launcher::Launcher;
 use crate::limits::Limits;
@@ -23,6 +25,9 @@ use crate::{
     Action, Clock, ClusterConfig, Guests, Membership, Network, NodeClocks, NodeDisks, NodeFiles, NodeState,
     Processes, Stalls, Supervisor, roles_of,
 };
+
+/// Stands for the start of a node that the run has not seen start.
+const UNKNOWN_START_TIME: Duration = Duration::from_secs(1);
 
 /// A cluster of processes. They are stopped when this is dropped, and die if the harness does.
 pub struct Cluster {
@@ -278,9 +283,12 @@ impl Cluster {
     }
 
     /// Stops all nodes with SIGTERM, or with SIGKILL if they do not exit. States, logs and crashes remain readable. No
-    /// node can start afterwards.
+    /// node can start afterwards. Nodes that were already running are left so.
     pub fn stop(&self) {
-        if self.env.system.maelstrom().is_some() {
+        if let Some(running) = self.env.system.running() {
+            // A run has detached and reported any error, unless its start has failed.
+            let _ = running.deployment().detach();
+        } else if self.env.system.maelstrom().is_some() {
             // Maelstrom does the same.
             self.processes.kill_all();
         } else {
@@ -333,6 +341,10 @@ impl Cluster {
             self.clocks.replace(node, self.role_of(node))?;
         }
         Ok(())
+    }
+
+    pub(crate) fn attached(&self) -> Option<Attached<'_>> {
+        Attached::of(&self.env)
     }
 
     pub(crate) fn limits(&self) -> &Limits {
@@ -405,6 +417,11 @@ impl Cluster {
 
     fn boot(self, give_up: &dyn Fn() -> bool) -> anyhow::Result<Cluster> {
         let waits = self.supervisor.waits().clone();
+        if let Some(attached) = self.attached() {
+            waits.during("the running nodes and their hosts", || attached.boot(&self.processes))?;
+            self.supervisor.assume_booted(UNKNOWN_START_TIME);
+            return Ok(self);
+        }
         let _wait = waits.begin("the nodes to start");
         self.replace_clocks()?;
         let booted = self.supervisor.boot(give_up);

@@ -60,7 +60,9 @@ impl Cluster {
         let membership = self.membership();
         let is_replaced = || !self.system().capabilities().admits_spares;
         let replacement = |node| Replacement { cluster: self, node, limit: REPLACEMENT_TIME_MAX };
+        let is_start = matches!(action, Action::Start { .. } | Action::StartAll { .. });
         let (applied_ns, proof) = match action {
+            _ if !is_start && let Some(attached) = self.attached() => attached.perform(action, processes),
             Action::Kill { node } => processes.with_lock(*node, |process| processes.kill(process)),
             Action::Pause { node } => processes.with_lock(*node, |process| processes.pause(process)),
             Action::Resume { node } => processes.with_lock(*node, |process| processes.resume(process)),

@@ -6,7 +6,7 @@
 //! - [`Supervisor`]: every start, graceful stops, and the nodes that are lost. Its `Launcher` builds the processes.
 //! - [`NodeDisks`], [`NodeClocks`], [`Network`] and `Limits`: each resource with its faults.
 //! - [`NodeFiles`]: corruption and rollbacks. [`Membership`]: the system's status and admin APIs.
-//! - [`Strays`]: the files that a power loss cannot reach.
+//! - [`Strays`]: the files that a power loss cannot reach. `Attached`: the nodes of a cluster that was already running.
 //! - [`Stalls`] and [`Guests`]: function stalls, and a user's commands in the nodes of a local cluster.
 //!
 //! `process` watches one node, using `tree`, `log`, `log_files` and the `/proc` readers in `proof`. [`single`] and
@@ -15,6 +15,7 @@
 #![expect(missing_docs, reason = "private to the workspace")]
 
 mod active_limit;
+mod attached;
 mod clocks;
 mod cluster;
 pub mod copy;
@@ -59,6 +60,7 @@ use ordeal_lab::disk::{DiskFault, Disks, Loss};
 use ordeal_lab::limits::ResourceLimit;
 use ordeal_lab::{Impairment, Link};
 use ordeal_system::Unmoved;
+use ordeal_system::running::NoEffect;
 use serde::{Deserialize, Serialize};
 
 pub use self::clocks::NodeClocks;
@@ -294,7 +296,7 @@ impl NotVerified {
     /// Classifies an error by its type.
     pub fn from_error(action: &Action, error: &anyhow::Error) -> NotVerified {
         let waits = matches!(error.downcast_ref(), Some(Unmoved::NowhereToGo(_)));
-        let unmet = error.is::<Unmet>();
+        let unmet = error.is::<Unmet>() || error.is::<NoEffect>();
         NotVerified { waits, unmet, ..NotVerified::new(action, format!("{error:#}")) }
     }
 }

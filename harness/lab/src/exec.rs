@@ -97,6 +97,7 @@ struct Options {
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Mode {
     Enter,
+    Join,
     Init,
     Trial,
     Disk,
@@ -115,6 +116,7 @@ impl Options {
         let mut arguments: VecDeque<OsString> = arguments.into_iter().collect();
         let mode = match arguments.front().and_then(|word| word.to_str()) {
             Some("enter") => Mode::Enter,
+            Some("join") => Mode::Join,
             Some("init") => Mode::Init,
             Some("trial") => Mode::Trial,
             Some("disk") => Mode::Disk,
@@ -177,6 +179,7 @@ impl Options {
     fn run(self) -> anyhow::Result<u8> {
         match self.mode {
             Mode::Enter => self.enter(),
+            Mode::Join => self.join(),
             Mode::Init => self.init(),
             Mode::Trial => Trial::print(),
             Mode::Disk => self.disk(),
@@ -224,6 +227,23 @@ impl Options {
         let child = command.spawn().with_context(|| format!("start {SELF} lab-exec init"))?;
         blocked.thread_unblock().context("unblock signals")?;
         forwarder.wait(&child, Reap::Child)
+    }
+
+    /// Enters the network of another sandbox, to which `parent` belongs.
+    fn join(self) -> anyhow::Result<u8> {
+        let pid = self.parent.context("--parent is missing")?;
+        let enter = |name: &str, kind| {
+            let path = format!("/proc/{pid}/ns/{name}");
+            let entered = std::fs::File::open(&path).and_then(|namespace| Ok(setns(namespace, kind)?));
+            entered.with_context(|| format!("enter {path}"))
+        };
+        if !geteuid().is_root() || enter("net", CloneFlags::CLONE_NEWNET).is_err() {
+            enter("user", CloneFlags::CLONE_NEWUSER)?;
+            enter("net", CloneFlags::CLONE_NEWNET)?;
+        }
+        unshare(CloneFlags::CLONE_NEWNS).context("create a mount namespace")?;
+        make_mounts_private()?;
+        Err(this_program().args(self.rest).exec()).with_context(|| format!("start {SELF}"))
     }
 
     fn init(self) -> anyhow::Result<u8> {
@@ -351,6 +371,10 @@ fn new_namespaces(pids: bool) -> anyhow::Result<()> {
     }
     // Keeps killed servers from leaking System V shared memory. Everything else works without it.
     let _ = unshare(CloneFlags::CLONE_NEWIPC);
+    make_mounts_private()
+}
+
+fn make_mounts_private() -> anyhow::Result<()> {
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
         .context("make mounts private")
 }

@@ -39,13 +39,14 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
+pub use self::net::existing::ExistingLab;
 pub use self::net::impairment::Impairment;
 pub use self::net::kernel::KernelLab;
 use self::net::kernel::turns::TurnWatcher;
 pub use self::net::partition::Shape;
 pub use self::net::proxy::{Count, CutMode, Direction, FaultProfile, Frames, ProxyLab, Tally, Traffic};
 pub use self::sandbox::command::{Choice, is_inside};
-pub use self::sandbox::enter::{NetChoice, choose, reexec_inside};
+pub use self::sandbox::enter::{NetChoice, choose, reexec_beside, reexec_inside};
 
 /// How long a link must stay silent to count as cut: 100 times a probe's usual latency.
 pub const SILENCE: Duration = Duration::from_millis(100);
@@ -224,6 +225,7 @@ pub fn open(kind: LabKind, nodes: &[NodeId]) -> anyhow::Result<Arc<dyn Lab>> {
     Ok(match kind {
         LabKind::Kernel => Arc::new(KernelLab::new(nodes)?),
         LabKind::Proxy => Arc::new(ProxyLab::new(nodes)?),
+        LabKind::Existing => anyhow::bail!("an existing network cannot be created"),
     })
 }
 
@@ -235,7 +237,7 @@ pub fn apart<T: Send>(kind: LabKind, work: impl FnOnce() -> anyhow::Result<T> + 
     match kind {
         // Threads and processes inherit the namespace.
         LabKind::Kernel => net::kernel::namespace::Namespace::new()?.within(work),
-        LabKind::Proxy => work(),
+        LabKind::Proxy | LabKind::Existing => work(),
     }
 }
 
@@ -286,6 +288,8 @@ pub enum LabKind {
     Kernel,
     /// A proxy for every link.
     Proxy,
+    /// The network of a cluster that was already running.
+    Existing,
 }
 
 impl fmt::Display for LabKind {

@@ -13,9 +13,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
+use nix::sys::socket::{getsockopt, sockopt};
 use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
+use ordeal_cluster::Action;
 use ordeal_lab::Impairment;
+use ordeal_run::nemesis::manual::KnownFault;
+use ordeal_system::running::Addresses;
 use serde::{Deserialize, Serialize};
 
 use super::{dir_flag, kept, pids, socket_path};
@@ -65,6 +69,12 @@ pub enum Request {
     CanResize,
     /// Change the set of nodes. The store's own membership is the caller's job.
     Resize(NodeChange),
+    /// Report to a run what it must know, with the faults since this time of the cluster.
+    Observe { since_ms: u64 },
+    /// Carry out an action of a run.
+    Act(Action),
+    /// End the faults of a run, or all others.
+    EndFaults { of_run: bool },
     /// Stop everything.
     Down,
 }
@@ -86,19 +96,42 @@ pub enum Response {
     /// Success, with a description.
     Done(String),
     /// Faults have begun or ended, and these nodes were started meanwhile.
-    Changed { evidence: Vec<String>, started: Vec<NodeId> },
+    Changed {
+        evidence: Vec<String>,
+        started: Vec<NodeId>,
+    },
     /// The nodes that some words name.
     Nodes(Vec<NodeId>),
     /// Why a node is not ready, and how long it is worth waiting for.
-    NotReady { reason: String, timeout_ms: u64 },
+    NotReady {
+        reason: String,
+        timeout_ms: u64,
+    },
     /// The request has words that mean nothing.
     Invalid(String),
     /// Failure, with the reason.
     Refused(String),
+    /// The reason why the fault of a run was not injected.
+    NoEffect(String),
+    Observed(Observation),
     /// The state of the nodes.
     Status(Vec<NodeStatus>),
     /// The cluster takes no other request than `Down` yet, because of this wait.
-    Starting { wait: Option<String>, nodes: Vec<NodeStatus> },
+    Starting {
+        wait: Option<String>,
+        nodes: Vec<NodeStatus>,
+    },
+}
+
+/// The cluster as a run sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Observation {
+    pub now_ms: u64,
+    /// They are valid in the cluster's own network.
+    pub addresses: Addresses,
+    pub faults: Vec<KnownFault>,
+    /// The causes of each node's crashes so far.
+    pub crashes: BTreeMap<NodeId, Vec<String>>,
 }
 
 /// One node in a status.
@@ -144,6 +177,11 @@ pub fn await_start(dir: &Path) {
     while let Ok(Response::Starting { .. }) = exchange(dir, &Request::Status) {
         thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Returns the process that runs the cluster in `dir`.
+pub(super) fn pid(dir: &Path) -> anyhow::Result<i32> {
+    Ok(getsockopt(&connect(dir)?, sockopt::PeerCredentials)?.pid())
 }
 
 fn connect(dir: &Path) -> anyhow::Result<UnixStream> {

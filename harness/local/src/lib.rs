@@ -27,6 +27,7 @@ mod split;
 mod starting;
 mod status;
 mod terminal;
+pub mod tested;
 mod unsaved;
 mod up;
 mod wipe;
@@ -391,8 +392,8 @@ fn show(dir: &Path, response: Response, json: bool) -> anyhow::Result<u8> {
             print(&(status::as_table(&nodes, false) + &wait))?;
         }
         Response::Invalid(reason) => return Ok(usage(&reason)),
-        Response::Refused(reason) => bail!("{reason}"),
-        Response::Done(_) | Response::Nodes(_) | Response::NotReady { .. } => {}
+        Response::NoEffect(reason) | Response::Refused(reason) => bail!("{reason}"),
+        Response::Done(_) | Response::Nodes(_) | Response::NotReady { .. } | Response::Observed(_) => {}
     }
     Ok(0)
 }

@@ -18,14 +18,17 @@ use ordeal_results::artifacts::EventLog;
 use ordeal_results::artifacts::fault_log::FaultLog;
 use ordeal_run::nemesis::manual::{InvalidWords, ManualFaults};
 use ordeal_system::Gauge;
+use ordeal_system::running::NoEffect;
 use regex_lite::Regex;
 
-use super::control::{NodeChange, NodeStatus, Request, Response};
+use super::control::{NodeChange, NodeStatus, Observation, Request, Response};
 use super::schedule::ScheduleFile;
-use super::{dir_flag, ports, quarantine, split};
+use super::{dir_flag, ports, quarantine, split, tested};
 
 /// The injector's log, from which `cluster logs` takes the faults.
 pub(super) const EVENTS: &str = "events.jsonl";
+/// How often the cluster checks that the run is alive whose faults it has.
+const RUN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) enum Message {
     Request(Request, Sender<Response>),
@@ -67,7 +70,9 @@ impl Running<'_> {
             catch_up_targets: BTreeMap::new(),
         };
         let ended = loop {
-            match messages.recv_timeout(operator.faults.next_end().unwrap_or(Duration::MAX)) {
+            operator.end_orphans();
+            let longest = if operator.faults.has_faults_of_run() { RUN_POLL_INTERVAL } else { Duration::MAX };
+            match messages.recv_timeout(operator.faults.next_end().unwrap_or(Duration::MAX).min(longest)) {
                 Ok(Message::Request(Request::Resize(change), reply))
                     if operator.faults.can_be_forgotten() =>
                 {
@@ -92,6 +97,9 @@ impl Operator<'_> {
             if error.is::<InvalidWords>() {
                 return Response::Invalid(message);
             }
+            if error.is::<NoEffect>() {
+                return Response::NoEffect(message);
+            }
             if Explanation::of(&error).hints.is_empty() {
                 message += &format!("\nhint: see: ordeal cluster status{}", dir_flag(self.running.dir));
             }
@@ -105,6 +113,7 @@ impl Operator<'_> {
         let (cluster, before_ns) = (self.running.cluster, (self.running.now_ns)());
         let changed = match request {
             Request::Status => return Ok(Response::Status(self.status())),
+            Request::Observe { since_ms } => return Ok(Response::Observed(self.observe(*since_ms))),
             Request::Down => return Ok(Response::Done("stopping".to_owned())),
             Request::Nodes(words) => return Ok(Response::Nodes(self.faults.nodes(words)?)),
             Request::Ready(nodes) => return self.readiness(nodes),
@@ -130,6 +139,8 @@ impl Operator<'_> {
             Request::Partition(text) => self.partition(text),
             Request::Packets(links, impairment) => self.impair(links, *impairment),
             Request::Heal => self.faults.heal(),
+            Request::Act(action) => self.faults.act_for_run(action),
+            Request::EndFaults { of_run } => self.faults.end_faults(*of_run),
         };
         self.catch_up_targets.clear();
         self.save_schedule();
@@ -167,11 +178,38 @@ impl Operator<'_> {
 
     fn end_due(&mut self) {
         let ended = self.faults.end_due();
+        self.report_ends(ended);
+    }
+
+    /// Ends the faults of a run that has died.
+    fn end_orphans(&mut self) {
+        if self.faults.has_faults_of_run() && !tested::has_run(self.running.dir) {
+            let ended = self.faults.end_faults(true);
+            self.report_ends(ended);
+        }
+    }
+
+    fn report_ends(&mut self, ended: anyhow::Result<()>) {
         self.evidence().iter().for_each(|line| say(line));
         if let Err(error) = ended {
             say(&format!("warning: {}", self.for_caller(&explain(&error))));
         }
         self.save_schedule();
+    }
+
+    fn observe(&self, since_ms: u64) -> Observation {
+        let cluster = self.running.cluster;
+        let mut crashes = BTreeMap::<_, Vec<_>>::new();
+        for (node, cause) in cluster.processes().crashed() {
+            crashes.entry(node).or_default().push(cause);
+        }
+        let address = |&node: &NodeId| Some((node, cluster.network().address(node)?));
+        Observation {
+            now_ms: millis(Duration::from_nanos((self.running.now_ns)())),
+            addresses: cluster.nodes().iter().filter_map(address).collect(),
+            faults: self.faults.known_since(since_ms),
+            crashes,
+        }
     }
 
     fn readiness(&self, nodes: &[NodeId]) -> anyhow::Result<Response> {

@@ -191,6 +191,7 @@ fn run(mut args: UpArgs) -> anyhow::Result<u8> {
             Arc::new(Forwarded::new(inner, &args.dir, external)?)
         }
         LabKind::Proxy => Arc::new(ProxyLab::for_clients(&networked, audience)?),
+        LabKind::Existing => bail!("a local cluster cannot start inside the run of another"),
     };
     let _published = if is_inside() { None } else { Some(publish(lab.members())?) };
     let current = manifest.with_node_args(&args.node_arg);

@@ -171,8 +171,8 @@ pub fn for_maelstrom() -> Config {
     Config { canary: Some(Vec::new()), profiles, ..Config::default() }
 }
 
-/// The one profile of a Rust test, which has its own settings.
-pub fn for_test() -> Config {
+/// The one profile of a Rust test, which has its own settings, or of a cluster that is already running.
+pub fn single() -> Config {
     Config {
         canary: Some(Vec::new()),
         profiles: vec![required(DEFAULT, 1.0, Vec::new())],

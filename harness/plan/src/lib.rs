@@ -67,7 +67,7 @@ pub use self::lexer::{SyntaxError, Words};
 pub use self::mix::{Mix, SIZE_KB_MAX};
 pub use self::names::shadowed_names;
 pub use self::node_names::NodeNames;
-pub use self::options::{Options, Strategy};
+pub use self::options::{Options, Strategy, parse_cluster};
 pub use self::schedule::{Schedule, ScheduleError};
 pub use self::settings::{
     CLIENTS_MAX, CLIENTS_PER_KEY_MAX, KEYS_MAX, NODES_MAX, RATE_MAX, ReadLevel, Settings, TIME_MS_MAX,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use ordeal_client::duration::parse as span;
+use ordeal_client::local::LocalCluster;
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::disk::DiskModel;
@@ -41,6 +42,13 @@ settings! {
         /// maelstrom tests the node in --node-bin [default: the built-in store]
         #[arg(long, visible_alias = "compose", value_name = "NAME|FILE", help_heading = SYSTEM)]
         system: Option<String> = Option::or => "system" text;
+        /// Test the local cluster that is up in this directory, and leave it up. It gets only the --faults that you name
+        /// [default directory: $ORDEAL_CLUSTER, or ordeal-cluster]
+        #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = "", value_parser = parse_cluster, help_heading = SYSTEM)]
+        cluster: Option<PathBuf> = Option::or => "cluster" path;
+        /// The fault kinds that the user has named to the command that starts this run. No file can permit any.
+        #[arg(long, hide = true, allow_hyphen_values = true)]
+        permitted_faults: Option<FaultSelection> = Option::or;
         /// Set a parameter of the system file, or a variable of the compose file; can be repeated
         #[arg(long, value_name = "KEY=VALUE", value_parser = secrets::parse_flag, help_heading = SYSTEM)]
         set: Vec<String> = append => "set" masked_assignments, "workload" Options::replaceable_workload;
@@ -431,6 +439,11 @@ impl Options {
     fn fixed_time(&self) -> Option<String> {
         if self.auto_time { None } else { millis(&self.time) }
     }
+}
+
+/// Parses the value of `--cluster`, which may be left out.
+pub fn parse_cluster(text: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(if text.is_empty() { LocalCluster::default_dir() } else { text.into() })
 }
 
 pub(super) fn read_bool(name: &str, value: &str) -> Result<bool, String> {

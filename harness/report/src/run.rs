@@ -20,6 +20,7 @@ pub(super) fn settings(run: &RunResult) -> Html {
         _ if dir.is_routed() => "message router",
         Some(LabKind::Kernel) => "kernel network",
         Some(LabKind::Proxy) => "proxy network",
+        Some(LabKind::Existing) => "existing network",
         None => "unknown network",
     };
     let (load, command) = match &summary.scenario {
@@ -47,6 +48,9 @@ pub(super) fn settings(run: &RunResult) -> Html {
             }
             @if !options.set.is_empty() {
                 (markup::note(&format!("Parameters: {}", options.assignments().join(", "))))
+            }
+            @if let Some(running) = run.running() {
+                p.dim { "Cluster: " (cell(&running.hosts)) " · key prefix " (cell(&running.key_prefix)) }
             }
             @if let Some(withheld) = Withheld::read(dir.path()) {
                 p.dim { "Withheld: " (cell(&withheld.sentence())) }

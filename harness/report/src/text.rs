@@ -231,7 +231,8 @@ fn speed_advice(run: &RunResult) -> Vec<String> {
 fn permitted(run: &RunResult) -> Vec<(&'static str, String)> {
     let disk = run.coverage.as_ref().filter(|_| run.is_bug()).and_then(Coverage::disk_model_row);
     let roles = run.coverage.as_ref().and_then(Coverage::roles_row);
-    run.workload.iter().flat_map(|record| record.rows()).chain(disk).chain(roles).collect()
+    let running = run.running().into_iter().flat_map(|running| running.rows());
+    run.workload.iter().flat_map(|record| record.rows()).chain(disk).chain(roles).chain(running).collect()
 }
 
 pub(super) fn wrap_row(label: &str, value: &str, lines_max: usize) -> Vec<String> {

@@ -2,19 +2,22 @@
 
 use std::path::PathBuf;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use ordeal_lab as lab;
 use ordeal_lab::clocks::Speed;
 use ordeal_lab::sandbox::host;
 use ordeal_lab::{Choice, LabKind, NetChoice};
 use ordeal_output::exit::Cause;
 use ordeal_output::problem::ProblemKind;
-use ordeal_plan::{FaultKind, Options, Schedule, WorkloadName, has_episodes, timed_families};
+use ordeal_plan::{
+    FaultKind, FaultSelection, KindSet, Options, Schedule, WorkloadName, has_episodes, timed_families,
+};
 use ordeal_results::artifacts::require::Requirement;
 use ordeal_results::artifacts::{RunDir, RunResult, RunState, Stall};
 use ordeal_results::verdict::histories::phase_ns;
 use ordeal_results::verdict::occurrences::lesser_anomalies;
 use ordeal_run::request::{Guidance, RunRequest, SkippedReplays};
+use ordeal_run::spec::permitted_kinds;
 use ordeal_system::file::{FILE_NAME, UPGRADE_FILE_NAME};
 
 use super::names::is_name_of;
@@ -74,6 +77,9 @@ pub struct Replay {
     pub other_speed: Option<Speed>,
     pub require_ops: Option<usize>,
     pub require: Vec<Requirement>,
+    /// Whether its cluster was already running. Its replays then share that, and have only the faults that are permitted.
+    pub is_running: bool,
+    pub permitted_faults: Option<FaultSelection>,
 }
 
 impl Replay {
@@ -146,6 +152,8 @@ impl Replay {
             other_speed: None,
             require_ops: summary.require_ops,
             require,
+            is_running: summary.lab == Some(LabKind::Existing),
+            permitted_faults: None,
         })
     }
 
@@ -190,6 +198,23 @@ impl Replay {
         if self.is_shrunk { dir.shrunk() } else { dir.schedule() }
     }
 
+    /// Takes the `--faults` of the command, which only a cluster has that was already running.
+    pub fn permit(&mut self, faults: Option<FaultSelection>) -> anyhow::Result<()> {
+        ensure!(
+            self.is_running || faults.is_none(),
+            "--faults is for a cluster that was already running, and this run started its own\nhint: leave it out"
+        );
+        let needed = KindSet::bases_of(&fault_kinds(&self.schedule));
+        let permitted = KindSet::bases_of(&permitted_kinds(faults)?.families());
+        ensure!(
+            !self.is_running || needed.difference(permitted).is_empty(),
+            "a replay injects faults into the running cluster, which needs their names\nhint: add --faults {}",
+            needed.names().join(",")
+        );
+        self.permitted_faults = faults;
+        Ok(())
+    }
+
     /// Tests the system as the run had it, whatever has become of its file.
     pub fn use_stored_system(&mut self) {
         if let Some(copy) = &self.stored_system {
@@ -205,7 +230,11 @@ impl Replay {
             ..Guidance::default()
         };
         RunRequest {
-            options: Options { speed: self.other_speed, ..Options::default() },
+            options: Options {
+                speed: self.other_speed,
+                permitted_faults: self.permitted_faults,
+                ..Options::default()
+            },
             // A requirement on faults that a shorter schedule lacks would be refused.
             require: self.requirements(schedule).copied().collect(),
             require_ops: self.require_ops,
@@ -229,6 +258,7 @@ impl Replay {
     /// Online checking shortens a failing replay, but leaves out the final reads, which other kinds need.
     fn stops_early(&self, schedule: &Schedule) -> bool {
         self.sought.kind.as_deref() == Some("stale read")
+            && !self.is_running
             && schedule.options.workload == Some(WorkloadName::REGISTER)
             && schedule.options.consistency_models.is_empty()
     }

@@ -86,6 +86,15 @@ impl<'a> Reproducer<'a> {
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
         }
+        let jobs = if replay.is_running {
+            ensure!(
+                jobs.is_none_or(|jobs| jobs == 1),
+                "a running cluster takes one run at a time\nhint: leave out --jobs"
+            );
+            Some(1)
+        } else {
+            jobs
+        };
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Reproducer {
             replay,

@@ -26,7 +26,8 @@ pub(super) fn coverage(run: &RunState<'_>, executed: &[Entry], capabilities: &Ca
         has_goals: run.goals.is_some(),
         is_required: options.require_coverage == Some(true),
         unavailable: unavailable_kinds(run.spec),
-        keeps_real_time: options.speed.is_some_and(|speed| !speed.is_fast()),
+        keeps_real_time: options.speed.is_some_and(|speed| !speed.is_fast())
+            || run.spec.adapter.deployment().is_some(),
     }
 }
 

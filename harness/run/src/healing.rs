@@ -48,6 +48,7 @@ impl Healing<'_> {
         run.session.phase("heal")?;
         let _wait = cluster.supervisor().waits().begin("the faults to be healed");
         cluster.disks().clear_faults();
+        self.end_foreign_faults();
         let (since, now_ns) = (Instant::now(), || run.session.now_ns());
         for error in
             heal(cluster, &run.session.events, &now_ns, &|it| cluster.supervisor().excuses(it, since))?
@@ -72,7 +73,8 @@ impl Healing<'_> {
             run.spec.settings().faults.contains(&FaultKind::Members) && session.has_problems();
         let is_sound = run.monitor.violations().is_empty() && !may_lack_member;
         let capabilities = session.system.capabilities();
-        if capabilities.recovers && is_sound {
+        self.end_foreign_faults();
+        if session.checks_recovery() && is_sound {
             let mut check = Check::begin(run, cluster, Some(clients), give_up)
                 .with_companions(load.companions())
                 .after(session.longest_fault()?);
@@ -131,12 +133,19 @@ impl Healing<'_> {
             .during("the last admin action", || FaultDriver { run, cluster }.restore_members(pending))?;
         // Nor is anything known about a cluster that has broken an invariant, or that could not be healed.
         let is_sound = run.monitor.violations().is_empty() && !session.has_problem(Cause::SetUp);
-        if is_whole && is_sound && check.require(true) {
+        if is_whole && is_sound && !session.is_blind() && check.require(true) {
             // It holds the lock on what the run knows of its recovery.
             drop(check);
             self.note_recovery();
         }
         Ok(true)
+    }
+
+    fn end_foreign_faults(&self) {
+        let session = &self.run.session;
+        if let Some(running) = session.system.running() {
+            session.report_error(running.deployment().end_foreign_faults());
+        }
     }
 
     /// Records that the check after the last fault has ended. It has reported each node that is stuck.

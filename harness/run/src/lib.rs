@@ -43,6 +43,7 @@ pub mod perform;
 mod record;
 pub mod recovery;
 pub mod request;
+mod running;
 pub mod session;
 pub mod spec;
 mod state;

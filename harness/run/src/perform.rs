@@ -45,7 +45,7 @@ use crate::spec::{Target, TestSpec};
 use crate::state::RunState;
 use crate::states::RareStates;
 use crate::transport::{Start, Transport};
-use crate::{episodes, expected};
+use crate::{episodes, expected, running};
 
 /// The driver of a session that follows a plan.
 struct Run<'a> {
@@ -96,7 +96,7 @@ impl Run<'_> {
         let run = &self.state;
         let RunState { session, spec, .. } = run;
         session.checks().expect(Check::FinalReads);
-        if session.system.capabilities().recovers {
+        if session.checks_recovery() {
             session.checks().expect(Check::Recovery);
         }
         let open = || self.transport.open(spec, session, &self.choice);
@@ -109,7 +109,7 @@ impl Run<'_> {
         let result = AssertionWatch::of(run).during(|| {
             session.with_cluster((nodes, disks, spec.options.speed()), lab, |cluster| {
                 let observation = Observation { run, cluster, lab: self.choice.kind };
-                let result = observation.during(|| self.drive(cluster, stats));
+                let result = observation.during(|| running::during(run, || self.drive(cluster, stats)));
                 remains = confirmation.prepare(cluster, self.outside.clone());
                 if cluster.disks().power_losses().count > 0 {
                     session.checks().expect(Check::Durability);

@@ -32,6 +32,7 @@ use ordeal_results::artifacts::{
 };
 use ordeal_results::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
 use ordeal_results::verdict::{RunFacts, conclude, dead_threads, histories, speed};
+use ordeal_system::running::RunningSystem;
 use ordeal_system::{Diagnostic, System};
 use ordeal_workload::registry::Entry;
 
@@ -100,7 +101,9 @@ impl<'a> Session<'a> {
             false => Recorder::create_empty(&dir.history(), origin)?,
         };
         let mut checks = Checks::default();
-        checks.expect(Check::Crashes);
+        if sees_exits(&*system) {
+            checks.expect(Check::Crashes);
+        }
         Ok(Session {
             recorder: Arc::new(recorder),
             events: EventLog::create(&dir.events())?,
@@ -247,6 +250,9 @@ impl<'a> Session<'a> {
 
     /// Records that every crash `until` that moment has been reported.
     fn note_watched(&self, cluster: &Cluster, until: &str) {
+        if !sees_exits(&*self.system) {
+            return;
+        }
         let count = cluster.nodes().len();
         let mut evidence = format!("{} watched from start to {until}", counted(count, "node"));
         let excused = excused_exits(cluster);
@@ -292,6 +298,16 @@ impl<'a> Session<'a> {
     /// Returns the node that joins during the run, if the system admits one.
     pub fn spare(&self) -> Option<NodeId> {
         self.plan.settings.spare().filter(|_| self.system.capabilities().admits_spares)
+    }
+
+    /// Returns whether each node must work again after the faults. That needs a time that is known to have none.
+    pub(crate) fn checks_recovery(&self) -> bool {
+        self.system.capabilities().recovers && !self.is_blind()
+    }
+
+    /// Returns whether faults may come and go that the run knows nothing about.
+    pub(crate) fn is_blind(&self) -> bool {
+        self.system.running().is_some_and(RunningSystem::is_blind)
     }
 
     /// Fails once an external client or a Maelstrom node has broken the protocol.
@@ -365,6 +381,9 @@ impl<'a> Session<'a> {
     pub(crate) fn report_stuck(&self, mut problem: Problem) {
         if self.has_problem(Cause::SetUp) {
             problem = Problem { node: problem.node, ..Problem::new(ProblemKind::SetUp, problem.text) };
+        } else if self.system.running().is_some_and(RunningSystem::may_be_disturbed) {
+            let text = format!("{}; a fault that is not the run's may be the cause", problem.text);
+            problem = Problem { node: problem.node, ..Problem::new(ProblemKind::Undecided, text) };
         }
         problem.at_ns = Some(self.now_ns());
         let is_new = self.problems.locked().iter().all(|earlier| earlier.text != problem.text);
@@ -445,6 +464,10 @@ impl<'a> Session<'a> {
     pub(crate) fn has_problems(&self) -> bool {
         !self.problems.locked().is_empty()
     }
+}
+
+fn sees_exits(system: &dyn System) -> bool {
+    system.running().is_none_or(|running| running.deployment().sees_everything())
 }
 
 /// Lists the exits that were no crashes, as the end of a sentence.

@@ -56,6 +56,7 @@ impl<'a> RunState<'a> {
         let speed = speed.map(|speed| SpeedRecord { factor: speed.factor(), ..SpeedRecord::default() });
         let mut unused_workloads = spec.adapter.workloads();
         unused_workloads.retain(|name| workloads.iter().all(|entry| entry.workload().name() != name));
+        let running = session.system.running().map(crate::running::record);
         Ok(RunState {
             audit: Audit::of(spec, capabilities, lab, session.origin),
             jobs: if workloads[0].is_jobs() { Some(Jobs::of_session(&session)?) } else { None },
@@ -72,6 +73,7 @@ impl<'a> RunState<'a> {
                 speed,
                 conditions,
                 unused_workloads,
+                running,
                 ..Coverage::default()
             }),
             executed_episodes: Mutex::default(),

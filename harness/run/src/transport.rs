@@ -9,7 +9,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_cluster::Cluster;
 use ordeal_lab as lab;
 use ordeal_lab::router::Router;
-use ordeal_lab::{Choice, Keep, Lab, LabKind};
+use ordeal_lab::{Choice, Keep, Lab};
 use ordeal_plan::{FaultKind, Settings};
 use ordeal_results::artifacts::Coverage;
 use ordeal_workload::maelstrom::MaelstromClients;
@@ -60,11 +60,7 @@ pub(crate) struct Sockets;
 
 impl Transport for Sockets {
     fn introduce(&self, spec: &TestSpec, choice: &Choice, faults: &str, run: String) -> Vec<String> {
-        let kind = match choice.kind {
-            LabKind::Kernel => "kernel",
-            LabKind::Proxy => "proxy",
-        };
-        let mut lines = vec![format!("network: {kind} ({}); faults: {faults}", choice.why), run];
+        let mut lines = vec![format!("network: {} ({}); faults: {faults}", choice.kind, choice.why), run];
         let left_out =
             Vec::from_iter(spec.left_out.iter().map(|(kind, reason)| format!("{kind} ({reason})")));
         if !left_out.is_empty() {

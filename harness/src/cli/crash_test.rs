@@ -152,6 +152,11 @@ impl Resolver<'_> {
         let mut options = flags.over(stored.unwrap_or_default());
         let adapter = adapter(&mut options, seed)?;
         let name = options.system.as_deref().unwrap_or_default();
+        if adapter.deployment().is_some() {
+            return Err(input_error(anyhow!(
+                "a crash test needs nodes that Ordeal starts\nhint: name another system"
+            )));
+        }
         if adapter.own_network().is_some() {
             let error = anyhow!("{name} nodes keep no files\nhint: name a system file or a preset");
             return Err(input_error(error));

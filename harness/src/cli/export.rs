@@ -27,7 +27,7 @@ use ordeal_reproduce::replay::applicable;
   ordeal export latest -o lost-write --include lib
       also copy a directory that the system file does not name
 
-The system is started once from a copy of the export, to check that it is complete.
+The system is started once from a copy of the export, to check that it is complete. A running cluster is left alone.
 
 Run `ordeal shrink` or `ordeal replay` first: the export then describes the shrunk run, and states the rate at which \
 it fails. Secrets, private files, home directories and the values of your environment variables are left out, and README.md says what a \
@@ -98,7 +98,7 @@ fn write_atomically(out: &Path, write: impl FnOnce(&Path) -> anyhow::Result<Writ
         format!("{headline}: {error:#}").lines().for_each(|line| say(&printable(line)));
     };
     match set_up {
-        SetUp::Works => {}
+        SetUp::Works | SetUp::OfRunningCluster => {}
         SetUp::Unchecked(error) => {
             explain("warning: the export is not checked, because its system does not start here", error);
         }

@@ -29,8 +29,10 @@ use ordeal_night::report::{Report, duration};
 use ordeal_night::shard::Shard;
 use ordeal_night::store::{DEFAULT_STORE, NightsDir, note_failed_start, read_records};
 use ordeal_night::{executor, profiles};
+use ordeal_plan::{FaultSelection, parse_cluster};
 use ordeal_reproduce::child::dry_run;
 use ordeal_reproduce::crash_request::CrashRequest;
+use ordeal_system::ExternalSystem;
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
 const MAX_DISK_BYTES: u64 = 5 << 30;
@@ -130,6 +132,12 @@ struct Target {
     /// built-in store]
     #[arg(long, visible_alias = "compose", value_name = "NAME|FILE")]
     system: Option<String>,
+    /// Test the local cluster that is up in this directory [default directory: $ORDEAL_CLUSTER, or ordeal-cluster]
+    #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = "", value_parser = parse_cluster)]
+    cluster: Option<PathBuf>,
+    /// The fault kinds for a cluster that is already running. Without them, the night only watches
+    #[arg(long, value_name = "FAULTS", allow_hyphen_values = true)]
+    faults: Option<FaultSelection>,
     /// Set a parameter of the system file; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = secrets::parse_flag, requires = "system")]
     set: Vec<String>,
@@ -222,7 +230,11 @@ fn merge(dirs: &[PathBuf], output: &Output) -> CommandResult {
 impl NightlyArgs {
     /// Resolves and checks the flags and the configuration file, without touching the store.
     fn settings(&self) -> Result<(Settings, Option<FileAdapter>), Failure> {
-        let (system, mut defaults, file) = self.target.defaults()?;
+        let running = self.target.running_system()?;
+        let (system, mut defaults, file) = match &running {
+            Some(name) => (name.clone(), profiles::single(), None),
+            None => self.target.defaults()?,
+        };
         let budget_ms = self.budget.map_or(BUDGET_MS, |time| time.0);
         let max_disk_bytes = self.output.max_disk.unwrap_or(MAX_DISK_BYTES);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
@@ -230,7 +242,17 @@ impl NightlyArgs {
             .map(|jobs| jobs.min(max_disk_bytes / (4 * JOB_BYTES)).max(1));
         let (run_ms, run_ms_max) =
             self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| (time.0, 0));
-        let target = self.target.options()?;
+        let mut target = self.target.options()?;
+        let mut jobs = self.jobs;
+        if running.is_some() {
+            if *jobs.get_or_insert(1) > 1 || self.shard.is_some() {
+                let error = anyhow::anyhow!(
+                    "a running cluster takes one run at a time\nhint: leave out --jobs and --shard"
+                );
+                return Err(usage_error(error));
+            }
+            target.permitted_faults = Some(self.target.faults.unwrap_or(FaultSelection::of([])));
+        }
         let mut settings = Settings {
             system,
             target: RunRequest::of(target.clone()).flags(),
@@ -242,8 +264,8 @@ impl NightlyArgs {
             start_timeout_ms: file
                 .as_ref()
                 .map_or(0, |file| 1_000 * file.system.capabilities().start_timeout.as_secs()),
-            jobs: self.jobs.unwrap_or(first),
-            jobs_range: self.jobs.is_none().then_some((1, most)),
+            jobs: jobs.unwrap_or(first),
+            jobs_range: jobs.is_none().then_some((1, most)),
             chooses_speed: false,
             parameters_vary: file.as_ref().is_some_and(|file| !file.summary.vary.is_empty()),
             opt_in_faults: file.iter().flat_map(|file| file.summary.opt_in_faults.clone()).collect(),
@@ -355,6 +377,10 @@ impl NightlyArgs {
                 "the unfinished night has another system, build, configuration, seed or shard\n\
                  hint: use --resume without those flags, or leave it out to start a new night"
             );
+            ensure!(
+                stored.target_options()?.permitted_faults.is_none() || !settings.target.is_empty(),
+                "the unfinished night tests a running cluster\nhint: name that cluster and its --faults again"
+            );
             stored.budget_ms = self.budget.map_or(stored.budget_ms, |time| time.0);
             if let Some(time) = self.run_time {
                 (stored.run_ms, stored.run_ms_max) = (time.0, 0);
@@ -390,6 +416,22 @@ impl NightlyArgs {
 }
 
 impl Target {
+    /// Returns the name of the system if its cluster is already running, and prints its hosts.
+    fn running_system(&self) -> Result<Option<String>, Failure> {
+        let lists_nodes =
+            |name: &String| ExternalSystem::load(name, &self.set).is_ok_and(|system| system.lists_nodes());
+        if self.cluster.is_none() && !self.system.as_ref().is_some_and(lists_nodes) {
+            let error = anyhow::anyhow!(
+                "--faults is for a cluster that is already running\nhint: give a profile of --config its own `args`"
+            );
+            return if self.faults.is_some() { Err(usage_error(error)) } else { Ok(None) };
+        }
+        let adapter = super::run::find_adapter(&mut self.options()?, None)?;
+        let (name, deployment) = adapter.deployment().expect("both ways lead to running nodes");
+        say(&ordeal_base::text::printable(&format!("running cluster: {}", deployment.describe())));
+        Ok(Some(format!("{name} (running)")))
+    }
+
     /// Returns the system's name, and its profiles and canary, and its file.
     fn defaults(&self) -> Result<(String, Config, Option<FileAdapter>), Failure> {
         let (mut name, mut config, file) = match self.system.as_deref() {
@@ -410,7 +452,7 @@ impl Target {
         };
         if let Some(test) = &self.test {
             name = format!("test {test}");
-            config = profiles::for_test();
+            config = profiles::single();
         }
         if self.workload.is_some() {
             config
@@ -444,6 +486,7 @@ impl Target {
             |path: &Option<PathBuf>| path.as_deref().map(|path| resolve(path).map(PathBuf::from)).transpose();
         Ok(Options {
             system: self.system.clone(),
+            cluster: self.cluster.clone(),
             set: self.set.clone(),
             workload: self.workload.as_deref().map(WorkloadName::from),
             consistency_models: self.consistency_models.clone(),

@@ -1,5 +1,6 @@
 //! `ordeal replay`: reruns a stored schedule and measures how often its result reproduces.
 
+use anyhow::Context;
 use clap::Args;
 use ordeal_base::text::printable;
 use ordeal_base::units::millis;
@@ -16,9 +17,10 @@ use serde::Serialize;
 
 use super::output::{print, print_json};
 use super::run::check_can_keep_up;
-use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error};
+use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, usage_error};
 use ordeal_local as local_cluster;
 use ordeal_local::kept::{self, KeepUpArgs};
+use ordeal_plan::FaultSelection;
 use ordeal_reproduce::child::most_severe;
 use ordeal_reproduce::confidence::{Conclusion, FixTest, Presence, parse_percent};
 use ordeal_reproduce::replay::Replay;
@@ -71,6 +73,9 @@ pub struct ReplayArgs {
     /// Run the whole schedule, although it has been shrunk
     #[arg(long)]
     original: bool,
+    /// The fault kinds that the replays may inject, if the run's cluster was already running
+    #[arg(long, value_name = "FAULTS", allow_hyphen_values = true)]
+    faults: Option<FaultSelection>,
     #[command(flatten)]
     subject: SubjectArgs,
     /// Network backend
@@ -135,6 +140,7 @@ fn replay(args: &ReplayArgs) -> CommandResult {
     {
         say(&format!("replaying the schedule that was {reduction}; --original runs the whole"));
     }
+    original.permit(args.faults).map_err(usage_error)?;
     let subject = choose_subject(&args.subject, &mut original)?;
     original.other_speed = args.speed.filter(|speed| *speed != original.schedule.options.speed());
     for pattern in &original.schedule.options.stall_at {
@@ -284,6 +290,13 @@ pub(super) fn choose_subject(args: &SubjectArgs, replay: &mut Replay) -> Result<
         Failure { cause: Cause::BadInput, error } => set_up_error(error),
         failure => failure,
     })?;
+    if replay.is_running {
+        // The output of a replay is not shown, and its file may list other hosts today.
+        let adapter = super::run::find_adapter(&mut replay.schedule.options.clone(), None)?;
+        let (_, deployment) =
+            adapter.deployment().context("the system lists no running nodes").map_err(usage_error)?;
+        say(&printable(&format!("running cluster: {}", deployment.describe())));
+    }
     for note in &subject.notes {
         say(&printable(&format!("note: {note}")));
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
@@ -18,7 +19,8 @@ use ordeal_results::artifacts::{RunResult, Suggestion};
 use ordeal_run::keep_up::Finished;
 use ordeal_run::request::RunFlags;
 use ordeal_run::spec;
-use ordeal_run::spec::{LoadedRequest, TestSpec};
+use ordeal_run::spec::{Adapter, LoadedRequest, TestSpec};
+use ordeal_system::ExternalSystem;
 
 use super::output::{print, print_json};
 use super::scenarios::{self, ScenarioOptions};
@@ -38,6 +40,8 @@ use ordeal_reproduce::{Ended, adapter, execute_spec};
         test the built-in store\n  \
     ordeal run --workload cas --faults partition --time 1m --dry-run\n      \
         print the schedule and start nothing\n  \
+    ordeal run --cluster --faults kill,partition\n      \
+        test the local cluster that is up; docs/running-clusters.md covers other machines\n  \
     ordeal run --schedule faults.txt\n      \
         run the faults in a file\n  \
     ordeal run --faults kill,partition --require \"recover<5s,kill.lost<30%\"\n      \
@@ -158,7 +162,11 @@ fn execute_and_keep_up(request: LoadedRequest, output: &Output, dir: &Path) -> C
 
 /// Refuses `--keep-up` for a test whose nodes a local cluster could not operate.
 pub(super) fn check_can_keep_up(options: &Options, net: NetChoice) -> Result<(), Failure> {
-    let obstacle = if net == NetChoice::Proxy {
+    let lists_nodes =
+        |name: &String| ExternalSystem::load(name, &[]).is_ok_and(|system| system.lists_nodes());
+    let obstacle = if options.cluster.is_some() || options.system.as_ref().is_some_and(lists_nodes) {
+        "a cluster that is already running, which stays up anyway"
+    } else if net == NetChoice::Proxy {
         "--net proxy"
     } else if Parameters::of(options).is_some() {
         "Maelstrom nodes"
@@ -218,6 +226,23 @@ pub(super) fn resolve(request: LoadedRequest) -> Result<TestSpec, Failure> {
     let mut options = request.options();
     let seed = *options.seed.get_or_insert_with(fresh_seed);
     // A schedule has the parameters that its run drew.
-    let adapter = adapter(&mut options, request.schedule.is_none().then_some(seed))?;
+    let adapter = find_adapter(&mut options, request.schedule.is_none().then_some(seed))?;
     spec::resolve(request, adapter, options)
+}
+
+/// Like [`adapter`], and also finds the cluster of `--cluster`: a local one, or a file that lists its nodes.
+pub(super) fn find_adapter(options: &mut Options, seed: Option<u64>) -> Result<Arc<dyn Adapter>, Failure> {
+    let Some(cluster) = options.cluster.clone() else { return adapter(options, seed) };
+    if !cluster.is_file() {
+        return Ok(Arc::new(ordeal_local::tested::adapter(&cluster, options)?));
+    }
+    options.cluster = None;
+    options.system.get_or_insert_with(|| cluster.display().to_string());
+    let found = adapter(options, seed)?;
+    if found.deployment().is_none() {
+        let error =
+            anyhow!("--cluster {}: it lists no running `nodes`\nhint: use --system", cluster.display());
+        return Err(usage_error(error));
+    }
+    Ok(found)
 }

@@ -103,6 +103,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     if let Some(signature) = &request.signature {
         original.seek(&run, signature);
     }
+    original.permit(request.faults).map_err(super::usage_error)?;
     let subject = SubjectArgs { stored: request.stored, ..SubjectArgs::default() };
     super::replay::choose_subject(&subject, &mut original)?;
     let stored = run.read_options().map_err(input_error)?;

@@ -4,11 +4,16 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use ordeal_base::text::printable;
-use ordeal_lab::NetChoice;
+use ordeal_lab::{ExistingLab, NetChoice};
+use ordeal_output::exit::Cause;
+use ordeal_output::progress::Screen;
+use ordeal_plan::Options;
+use ordeal_run::request::RunRequest;
 use ordeal_run::spec::FileAdapter;
 use ordeal_system::file::{EXAMPLE, FILE_NAME, HTTP_EXAMPLE, PRESETS, SystemSummary};
 use serde_json::json;
@@ -79,6 +84,9 @@ pub(super) fn execute(args: &SystemArgs) -> CommandResult {
         SystemCommand::Check { system, compose, set, workload } => {
             let name = system.as_ref().or(compose.as_ref()).expect("clap requires one");
             let file = load(name, set)?;
+            if file.system.lists_nodes() {
+                return check_running(name, set, workload.as_deref());
+            }
             if let Some(workload) = workload {
                 file.check_supports(workload).map_err(usage_error)?;
             }
@@ -157,6 +165,22 @@ fn init(dir: &Path, source: Option<&str>) -> anyhow::Result<String> {
     let file = dir.join(FILE_NAME).display().to_string();
     let file = ordeal_history::display::shell_word(&file);
     Ok(format!("{report}next: ordeal system check {file} && ordeal run --system {file}\n"))
+}
+
+/// Watches a running cluster for a moment. Only a run with faults can try the commands of its hosts.
+fn check_running(name: &str, set: &[String], workload: Option<&str>) -> CommandResult {
+    let store = tempfile::tempdir().map_err(set_up_error)?;
+    let options = Options {
+        system: Some(name.to_owned()),
+        set: set.to_vec(),
+        workload: workload.map(Into::into),
+        time: Some(Duration::from_secs(2)),
+        ..Options::default()
+    };
+    let spec = super::run::resolve(RunRequest::of(options).load(store.path().to_owned())?)?;
+    let result = spec.run(ExistingLab::choice(), &Screen::new()).map_err(set_up_error)?;
+    let exit = if result.summary.exit == 0 { 0 } else { Cause::SetUp.code() };
+    print(&format!("{}\n", printable(&result.outcome().to_string())), exit)
 }
 
 fn check(file: &FileAdapter, workload: Option<&str>) -> anyhow::Result<ExitCode> {

@@ -357,7 +357,11 @@ fn fuse(net: LabKind) -> Check {
 fn system(name: &str, set: &[String]) -> anyhow::Result<ExternalSystem> {
     let system = ExternalSystem::load(name, set)?;
     system.check_installed()?;
-    system.definition().check_network(NetChoice::Auto)?;
+    if system.lists_nodes() {
+        system.remote_hosts()?;
+    } else {
+        system.definition().check_network(NetChoice::Auto)?;
+    }
     Ok(system)
 }
 

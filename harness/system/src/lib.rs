@@ -1,7 +1,7 @@
 //! The [`System`] trait: how to start, probe and query a system under test.
 //!
 //! [`ExternalSystem`] is any system that a TOML file describes, and
-//! [`MaelstromSystem`] is a node that was written for Maelstrom.
+//! [`MaelstromSystem`] is a node that was written for Maelstrom. [`running`] tests a cluster that is already up.
 //!
 //! A system declares its facts in [`Capabilities`], and its optional behaviour through small traits such as [`Hosting`] and
 //! [`Readiness`]. The defaults describe a node that is one process, starts on an empty directory, and prints a ready line.
@@ -22,6 +22,7 @@ pub mod maelstrom;
 pub mod op;
 pub mod python;
 pub mod rotating_file;
+pub mod running;
 pub mod sdk;
 mod signals;
 pub mod stack_trace;
@@ -53,6 +54,7 @@ use crate::file::NodeProcess;
 use crate::file::jobs::JobSettings;
 use crate::file::states::RareState;
 use crate::op::Client;
+use crate::running::{Attachable, RunningSystem};
 use crate::sdk::Reporting;
 
 const NO_SHARDS: &str = "the system cannot migrate shards";
@@ -293,6 +295,16 @@ pub trait System: Send + Sync {
 
     /// Returns this system if its nodes speak Maelstrom's protocol. Its router is then their only network.
     fn maelstrom(&self) -> Option<&MaelstromSystem> {
+        None
+    }
+
+    /// Returns the way to test it on nodes that are already running, if it has one.
+    fn attachable(&self) -> Option<&dyn Attachable> {
+        None
+    }
+
+    /// Returns this system if its nodes are already running. They are then no processes of the cluster.
+    fn running(&self) -> Option<&RunningSystem> {
         None
     }
 }

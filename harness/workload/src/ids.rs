@@ -46,8 +46,9 @@ fn generate() -> Op {
     Op::new("generate", ()).returning(Shape::INTEGER)
 }
 
-fn emulate(_op: &Op, keys: &mut Keys<'_>) -> anyhow::Result<Value> {
-    keys.update(KEY, |last: &mut i64| {
+fn emulate(op: &Op, keys: &mut Keys<'_>) -> anyhow::Result<Value> {
+    // The operation has a key only to carry the prefix of a run.
+    keys.update(&format!("{}{KEY}", op.key_str()), |last: &mut i64| {
         *last = last.saturating_add(1);
         ((*last).into(), true)
     })

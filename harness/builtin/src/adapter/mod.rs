@@ -3,6 +3,7 @@
 pub(super) mod admin;
 pub mod certificates;
 pub(super) mod load;
+mod running;
 pub mod spec;
 mod streams;
 mod tuning;
@@ -23,6 +24,7 @@ use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError, Prefer, Writte
 use ordeal_history::{Answer, Call, Claim, Outcome, Value, Version};
 use ordeal_output::secrets::Foreign;
 use ordeal_system::build::hash_files;
+use ordeal_system::running::Attachable;
 use ordeal_system::{
     Administrator, Capabilities, ClientSetup, ClusterAdmin, Contact, Copies, Diagnostic, Feature, Flood,
     GroupView, KeyValueClient, Moving, NodeAccess, NodeView, Place, Routing, System, SystemClient, Unmoved,
@@ -59,13 +61,15 @@ pub struct OrdealSystem {
     /// The executables of the nodes that have not been upgraded yet.
     old: Arc<Mutex<BTreeMap<NodeId, PathBuf>>>,
     certificates: Option<Arc<Certificates>>,
+    /// Whether its clients learn the cluster's id from the nodes, which were already running.
+    learns_cluster: bool,
 }
 
 impl OrdealSystem {
     /// Creates the adapter.
     #[must_use]
     pub fn new(options: OrdealOptions) -> Self {
-        OrdealSystem { options, old: Arc::default(), certificates: None }
+        OrdealSystem { options, old: Arc::default(), certificates: None, learns_cluster: false }
     }
 }
 
@@ -236,6 +240,10 @@ impl System for OrdealSystem {
         Ok(Box::new(Client::new(self.config(setup))?))
     }
 
+    fn attachable(&self) -> Option<&dyn Attachable> {
+        Some(self)
+    }
+
     fn admin(&self) -> Option<&dyn ClusterAdmin> {
         Some(self)
     }
@@ -289,7 +297,7 @@ impl ClusterAdmin for OrdealSystem {
 impl OrdealSystem {
     fn config(&self, setup: &ClientSetup) -> ClientConfig {
         let mut config = ClientConfig::new(setup.members.values().cloned());
-        config.cluster = Some(self.options.cluster);
+        config.cluster = if self.learns_cluster { None } else { Some(self.options.cluster) };
         config.prefer = Some(Prefer::Node(setup.prefer));
         config.seed = setup.seed;
         config.deadline = setup.deadline;

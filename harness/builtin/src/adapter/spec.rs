@@ -32,6 +32,7 @@ impl Adapter for StoreAdapter {
             replicas: settings.replicas,
             shards: settings.shards,
         });
+        system.learns_cluster = spec.adapter.deployment().is_some();
         if spec.options.tls == Some(true) {
             let nodes = Vec::from_iter(settings.node_ids().into_iter().chain(settings.spare()));
             system = Certificates::temporary(&nodes)?.secure(system)?;

@@ -5,6 +5,7 @@
 
 mod deaths;
 mod descendants;
+mod elsewhere;
 mod excuse;
 mod life;
 mod single;
@@ -560,15 +561,18 @@ impl Process {
         })
     }
 
-    fn take_line(&self, line: &[u8]) {
+    pub(super) fn take_line(&self, line: &[u8]) {
+        self.store_line(line);
+        self.check_crash_patterns(String::from_utf8_lossy(line).trim_end());
+    }
+
+    pub(super) fn store_line(&self, line: &[u8]) {
         // Keep reading even if the log cannot be written, or the node would block.
         let _ = self.log.locked().add(line);
-        let text = String::from_utf8_lossy(line);
         // An observation could not be masked afterwards.
         if !self.system.bootstrap().awaits_captures() {
-            self.hub.log(self.node, text.trim_end());
+            self.hub.log(self.node, String::from_utf8_lossy(line).trim_end());
         }
-        self.check_crash_patterns(text.trim_end());
     }
 
     /// Returns the end of the node's output, and then the summary of its stack trace.

@@ -40,6 +40,7 @@ use ordeal_lab::clocks::Speed;
 use ordeal_lab::{LabKind, directory};
 use ordeal_output::waits::Waits;
 use ordeal_system::file::write_all;
+use ordeal_system::running::NodeAction;
 use ordeal_system::{MaelstromSystem, Readiness};
 
 use self::after_start::AfterStart;
@@ -47,6 +48,7 @@ use self::boot::Boot;
 pub(crate) use self::boot::BootOutcome;
 pub use self::failed_start::FailedStart;
 use self::policy::{BootExit, Command, Event, Policy, Rules, StartProgress};
+use crate::attached::Attached;
 use crate::environment::{Environment, Purpose};
 use crate::launcher::Launcher;
 use crate::liveness::{Liveness, Observation};
@@ -455,7 +457,7 @@ impl Supervisor {
         self.booted.get_or_init(|| Booted { start_time, outcome });
     }
 
-    /// Gives a copy of a cluster, which does not boot, the start time of the original.
+    /// Gives a start time to a cluster that does not boot, as a copy does not.
     pub(crate) fn assume_booted(&self, start_time: Duration) {
         self.booted.get_or_init(|| Booted { start_time, outcome: BootOutcome::default() });
     }
@@ -621,6 +623,10 @@ impl Supervisor {
     /// Starts one node of a running cluster, and returns the evidence that it runs.
     fn start_again(&self, process: &Process) -> anyhow::Result<String> {
         let node = process.node();
+        if let Some(attached) = Attached::of(&self.env) {
+            self.starts.known(node).times_ns.locked().push(self.env.now_ns());
+            return Ok(attached.act(process, NodeAction::Start)?.1);
+        }
         if let Some(system) = self.env.system.maelstrom() {
             self.start_routed(system, &[node], &|| false)?;
             return Ok(format!("{}, and has answered `init`", describe_state(&process.state())));

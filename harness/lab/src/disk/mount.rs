@@ -37,8 +37,8 @@ const BUSY_POLL: Duration = Duration::from_millis(2);
 /// Returns why simulated disks are unavailable, if they are. Tries to mount one.
 #[must_use]
 pub fn refused(lab: LabKind) -> Option<String> {
-    if lab == LabKind::Proxy {
-        return Some("the proxy backend has no mount namespace".to_owned());
+    if lab != LabKind::Kernel {
+        return Some(format!("the {lab} backend has no mount namespace"));
     }
     if let Err(error) = fs::OpenOptions::new().read(true).write(true).open(DEVICE) {
         return Some(format!("{DEVICE} cannot be opened: {error}"));

@@ -1,5 +1,6 @@
 //! Network backends and the faults that they inject.
 
+pub mod existing;
 pub mod impairment;
 pub mod kernel;
 mod nonblocking;

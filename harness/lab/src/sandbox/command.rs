@@ -14,7 +14,7 @@ use crate::disk::Reported;
 use crate::machine::Machine;
 
 /// The network namespace of the outermost harness. A process in any other is inside the sandbox.
-const OUTSIDE: &str = "ORDEAL_LAB_OUTSIDE";
+pub(super) const OUTSIDE: &str = "ORDEAL_LAB_OUTSIDE";
 /// The [`Choice`], as JSON, so that the inner harness knows the reason.
 pub(super) const CHOICE: &str = "ORDEAL_LAB_CHOICE";
 /// Internal environment variables, which nodes must not inherit.

@@ -17,11 +17,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use super::command::{CHOICE, SELF, sandbox_command};
+use super::command::{CHOICE, OUTSIDE, SELF, sandbox_command, this_program};
 pub use super::command::{Choice, is_inside};
 use super::probe::Trial;
 use super::signals::{Reap, SignalForwarder};
-use crate::LabKind;
+use crate::{ExistingLab, LabKind};
 
 /// The value of `--net`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -103,6 +103,26 @@ fn try_kernel() -> anyhow::Result<(Trial, Option<anyhow::Error>)> {
             Err(_) => Err(refused),
         },
     }
+}
+
+/// Returns at once if this process is in the network of the process `pid`. Otherwise it executes its command line again
+/// there, with a mount namespace of its own.
+///
+/// # Errors
+/// If that network cannot be identified.
+pub fn reexec_beside(pid: i32) -> anyhow::Result<()> {
+    let network = |process: &str| {
+        let path = format!("/proc/{process}/ns/net");
+        std::fs::read_link(&path).with_context(|| format!("read {path}"))
+    };
+    let own = network("self")?;
+    if own == network(&pid.to_string())? {
+        return Ok(());
+    }
+    let mut command = this_program();
+    command.args(["lab-exec", "join", "--parent", &pid.to_string(), "--"]).args(std::env::args_os().skip(1));
+    command.env(OUTSIDE, own).env(CHOICE, serde_json::to_string(&ExistingLab::choice())?);
+    Err(command.exec()).with_context(|| format!("start {SELF} lab-exec join"))
 }
 
 /// Reruns this command line inside the sandbox, forwards termination signals, and returns the exit code. The

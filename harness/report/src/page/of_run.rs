@@ -260,7 +260,12 @@ fn run_heading(result: &RunResult, is_isolation: bool) -> Heading {
     }
 
     // If the headline is about the history, no note is needed.
-    let Some(history) = &outcome.history else { return heading };
+    let Some(history) = &outcome.history else {
+        if result.running().is_some_and(|running| running.only_watched) {
+            heading.sentence = outcome.headline;
+        }
+        return heading;
+    };
 
     // Otherwise lead with the other problem, and mark it as a failure if it is the system's.
     if let Some(Cause::Cluster | Cause::Requirement | Cause::Availability) = Cause::of_code(outcome.exit) {

@@ -27,6 +27,8 @@ pub enum SetUp {
     Broken(anyhow::Error),
     /// The original does not start on this machine either, or the reader has to supply something.
     Unchecked(anyhow::Error),
+    /// It was not tried, because the copy would reach a cluster that is in use.
+    OfRunningCluster,
 }
 
 /// A temporary copy of an export.

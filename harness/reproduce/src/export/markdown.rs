@@ -26,6 +26,10 @@ pub(super) fn instructions(
         SetUp::Works => "The system started from a copy of this export.",
         SetUp::Broken(_) => "The system did not start from a copy of this export, which is incomplete.",
         SetUp::Unchecked(_) => "The system could not be started when this export was written.",
+        SetUp::OfRunningCluster => {
+            "The run tested a cluster that was already running, so this export was not tried. If the system file lists \
+             `nodes`, put in your own, and pass `--faults` with the kinds that the schedule needs."
+        }
     };
     let notes = install.iter().chain(&bundle.notes).map(String::as_str).chain([check]);
     join(&[

@@ -5,6 +5,7 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use ordeal_lab::LabKind;
 use ordeal_output::problem::ProblemKind;
 use ordeal_plan::Schedule;
 use ordeal_report::diagnosis::data_rows;
@@ -16,7 +17,7 @@ use ordeal_results::verdict::reload;
 use ordeal_system::file::FILE_NAME;
 
 use super::bundle::{Bundle, REPRODUCE};
-use super::check::Trial;
+use super::check::{SetUp, Trial};
 use super::logged::Logged;
 use super::redact::Redactor;
 use super::{Written, copy_lines, data, markdown};
@@ -46,12 +47,15 @@ impl<'a> RunExport<'a> {
         let path = if original.shrunk().exists() { original.shrunk() } else { original.schedule() };
         let original_result = result.clone();
         let result = original.shrunk_run().unwrap_or(result).diagnosed();
+        let mut schedule = Schedule::load(&path)?;
+        // The reader does not have this cluster, and gets a new one of the same system.
+        schedule.options.cluster = None;
         Ok(RunExport {
             original,
             run: result.dir.clone(),
             result,
             original_result,
-            schedule: Schedule::load(&path)?,
+            schedule,
             rate: original.read_reproduction(&path),
         })
     }
@@ -95,7 +99,10 @@ impl<'a> RunExport<'a> {
         let mut redactor = bundle.redactor(&dirs, "run");
         self.note_unmasked(&mut redactor);
         bundle.write(out, SCHEDULE, command, &redactor)?;
-        let set_up = Trial::of(out, &bundle)?.set_up(&bundle);
+        let set_up = match self.result.summary.lab {
+            Some(LabKind::Existing) => SetUp::OfRunningCluster,
+            _ => Trial::of(out, &bundle)?.set_up(&bundle),
+        };
 
         let mut logs = BufWriter::new(File::create(out.join("logs.txt"))?);
         for mut line in self.run.named_log_lines(Vec::new(), &self.run.names()) {
@@ -152,7 +159,7 @@ fn report(
         .unwrap_or_else(|| format!("exit code {}", summary.exit));
     let mut blocks = vec![
         markdown::title(&summary.system, &kind, redactor),
-        "Found by Ordeal, which injects faults into a cluster on one machine and checks what its clients saw.".to_owned(),
+        "Found by Ordeal, which injects faults into a cluster and checks what its clients saw.".to_owned(),
         "## Expected".to_owned(),
         text(&expectation(export)),
         "## Seen".to_owned(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Command};
 use ordeal_lab::NetChoice;
-use ordeal_plan::{fields, flags};
+use ordeal_plan::{FaultSelection, fields, flags};
 
 // A doc comment would become the help of the command.
 #[derive(Debug, Args)]
@@ -18,6 +18,9 @@ pub struct ShrinkRequest {
     /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     pub net: NetChoice,
+    /// The fault kinds that the replays may inject, if the run's cluster was already running
+    #[arg(long, value_name = "FAULTS", allow_hyphen_values = true)]
+    pub faults: Option<FaultSelection>,
     /// Test the run's copy of the system file, in place of the file as it is today
     #[arg(long)]
     pub stored: bool,
@@ -29,10 +32,10 @@ pub struct ShrinkRequest {
 impl ShrinkRequest {
     /// Returns the flags that ask for it.
     pub fn flags(&self) -> Vec<String> {
-        let ShrinkRequest { budget, jobs, net, stored, signature } = self;
+        let ShrinkRequest { budget, jobs, net, faults, stored, signature } = self;
         flags::write(
             &ShrinkRequest::augment_args(Command::new("shrink")),
-            fields![budget, jobs, net, stored, signature],
+            fields![budget, jobs, net, faults, stored, signature],
         )
     }
 }

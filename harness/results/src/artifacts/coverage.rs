@@ -10,7 +10,7 @@ use ordeal_system::{Assertion, Assertions, NodeRole};
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
-use super::{FaultTable, RunDir, SpeedRecord, StallCounts, StoreError};
+use super::{FaultTable, RunDir, RunningCluster, SpeedRecord, StallCounts, StoreError};
 use super::{Hint, Suggestion};
 
 const COVERAGE: &str = "coverage.json";
@@ -113,6 +113,9 @@ pub struct Coverage {
     /// The function stalls, if the run asked for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stalls: Option<StallCounts>,
+    /// The cluster, if it was already running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub running: Option<RunningCluster>,
     /// The speed of the nodes' clocks, unless it was 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub speed: Option<SpeedRecord>,

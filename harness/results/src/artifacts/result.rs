@@ -14,7 +14,8 @@ use serde::Serialize;
 use super::withheld::Withheld;
 use super::workload::{KeptPromise, WorkloadRecord};
 use super::{
-    Coverage, Diagnosis, Finding, Results, RunDir, RunVerdict, SplitAvailability, Summary, Warning, Weakness,
+    Coverage, Diagnosis, Finding, Results, RunDir, RunVerdict, RunningCluster, SplitAvailability, Summary,
+    Warning, Weakness,
 };
 
 /// All that a finished run has concluded.
@@ -141,13 +142,11 @@ impl RunResult {
         let problems =
             Vec::from_iter(self.problems.iter().take(1).chain(self.other_problems()).map(Finding::of));
         let Some(title) = title else {
-            return RunOutcome {
-                exit,
-                title: verdict,
-                headline: sentence.to_owned(),
-                history: None,
-                problems,
-            };
+            let mut headline = sentence.to_owned();
+            if self.running().is_some_and(|running| running.only_watched) {
+                headline = format!("{}; {}", headline.trim_end_matches('.'), RunningCluster::WATCHED);
+            }
+            return RunOutcome { exit, title: verdict, headline, history: None, problems };
         };
         let summary = &self.summary;
         let history = match summary.verdict {
@@ -164,6 +163,11 @@ impl RunResult {
         let is_signal = first.kind == ProblemKind::Interrupted && first.text == first.name;
         let headline = if is_signal { "the run was stopped before its end" } else { &first.text }.to_owned();
         RunOutcome { exit, title: title.to_owned(), headline, history: Some(history), problems }
+    }
+
+    /// Returns the record of its cluster, if that was already running.
+    pub fn running(&self) -> Option<&RunningCluster> {
+        self.coverage.as_ref()?.running.as_ref()
     }
 
     /// Returns the problems after the one that the headline states. If the headline is not about the history, the

@@ -47,7 +47,8 @@ pub struct Expected {
     pub has_goals: bool,
     /// Whether a weak run fails.
     pub is_required: bool,
-    /// Whether a flag or a file asks for speed 1, as that of a system that does not work faster must.
+    /// Whether a flag or a file asks for speed 1, as that of a system that does not work faster must, or the nodes were
+    /// already running.
     pub keeps_real_time: bool,
 }
 

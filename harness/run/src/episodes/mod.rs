@@ -37,6 +37,7 @@ use ordeal_workload::Clients;
 pub use self::catalogue::register;
 pub(crate) use self::catalogue::{needed_families, registered};
 pub(crate) use self::context::filler::SHORT_LAG_MAX;
+pub(crate) use self::context::names::ACTION_PREFIX;
 pub(super) use self::context::names::STEADY;
 use self::context::names::{LAGGING_FOLLOWER, WALK};
 pub use self::context::{Context, FaultId, Halt, Step};

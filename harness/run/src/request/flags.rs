@@ -167,6 +167,7 @@ mod tests {
              --time=90s --until=ops=500,faults=3,kill=1 --faults=all,stalls,-power --net=proxy --check-time=5s --check-memory=64 --require-ops=9 \
              --require=recover<5s,kill.lost<30% --stop-at-violation --pcap",
             "--time=auto --schedule=file",
+            "--cluster=/dir --permitted-faults=kill",
             "--scenario=backup --scenario=all",
             "",
         ];

@@ -30,8 +30,8 @@ pub struct RunRequest {
     #[arg(long, value_name = "FAULTS", allow_hyphen_values = true, help = faults_help())]
     pub faults: Option<FaultSelection>,
     /// Run the faults in this file. Flags override its settings. --dry-run prints a schedule, and every run
-    /// stores one
-    #[arg(long, value_name = "FILE", conflicts_with = "faults")]
+    /// stores one. A cluster that is already running also needs their kinds in --faults
+    #[arg(long, value_name = "FILE")]
     pub schedule: Option<PathBuf>,
     /// Run a scenario from `ordeal catalog`, or all; can be repeated
     #[arg(long, value_name = "NAME", conflicts_with_all = flags::scenario_conflicts(), help_heading = STORE)]
@@ -127,6 +127,7 @@ impl RunRequest {
             flags: self.options.clone(),
             schedule,
             faults: self.faults.unwrap_or(FaultSelection::ALL),
+            named_faults: self.faults,
             checks: Checks {
                 budget: all.budget(),
                 require_ops: all.require_ops,
@@ -143,7 +144,7 @@ fn faults_help() -> String {
     format!(
         "Fault kinds: all, none, or a list such as kill,partition. A minus sign leaves a kind out, as in all,-power. \
          swarm lets the seed choose. The kinds are {}. Some include others, and `all` lacks stalls and rollback: \
-         docs/faults.md has the table. `ordeal doctor` shows what this machine supports [default: all]",
+         docs/faults.md has the table. `ordeal doctor` shows what this machine supports [default: all; none for a cluster that is already running]",
         KindSet::all()
     )
 }

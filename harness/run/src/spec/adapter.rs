@@ -6,6 +6,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_lab::{Choice, NetChoice};
 use ordeal_plan as plan;
 use ordeal_plan::{Entry, FaultSelection, Options, Settings};
+use ordeal_system::running::Deployment;
 use ordeal_system::{Capabilities, System};
 use rand_pcg::Pcg64Mcg;
 
@@ -75,6 +76,11 @@ pub trait Adapter: Send + Sync {
 
     /// Returns the network backend of a system that brings its own. Its nodes have no sockets and no disks.
     fn own_network(&self) -> Option<Choice> {
+        None
+    }
+
+    /// Returns the name of the system and the place of its nodes, if those are already running.
+    fn deployment(&self) -> Option<(&str, &dyn Deployment)> {
         None
     }
 }

@@ -154,7 +154,9 @@ impl FileAdapter {
 impl Adapter for FileAdapter {
     fn open(&self, spec: &TestSpec) -> anyhow::Result<Target> {
         self.system.check_installed()?;
-        self.system.definition().check_network(spec.environment.net)?;
+        if spec.adapter.deployment().is_none() {
+            self.system.definition().check_network(spec.environment.net)?;
+        }
         self.system.select_workload(spec.settings().workload.as_str());
         let mut target = Target::new(self.system.clone());
         if self.system.runs_commands() {

@@ -6,13 +6,16 @@
 //!
 //! Every way in becomes a [`TestSpec`], and everything after planning reads only that. What differs between kinds
 //! of system is behind [`Adapter`]: `file` implements it for system files, and `maelstrom` for Maelstrom nodes.
+//! `running` wraps an adapter for a cluster that is already up, and `consent` decides what may be done to that.
 
 mod adapter;
+mod consent;
 mod draw;
 mod file;
 mod kinds;
 mod maelstrom;
 mod resolve;
+mod running;
 mod schedule_file;
 
 use std::path::{Path, PathBuf};
@@ -34,10 +37,12 @@ use ordeal_results::artifacts::require::Requirement;
 use ordeal_system::NodeRole;
 
 pub use self::adapter::{Adapter, Target};
+pub use self::consent::permitted_kinds;
 pub use self::file::FileAdapter;
 pub use self::kinds::check_measurable;
 pub use self::maelstrom::MaelstromAdapter;
 pub use self::resolve::{LoadedRequest, resolve};
+pub use self::running::RunningAdapter;
 pub use self::schedule_file::ScheduleFile;
 use crate::keep_up::Finished;
 use crate::request::Guidance;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_base::units::millis;
 use ordeal_client::wire::NodeId;
 use ordeal_cluster::roles_of;
@@ -24,9 +24,11 @@ use ordeal_plan::{
     Entry, Fault, FaultKind, FaultSelection, Goal, KindSet, LeftOut, Options, Settings, Start, Strategy,
     Variation, Verb, WorkloadName, has_episodes, swarm, timed_families,
 };
+use ordeal_system::Capabilities;
+use ordeal_system::running::Deployment;
 
 use super::kinds::{KindRules, check_measurable};
-use super::{Adapter, Checks, Environment, ScheduleFile, TestSpec, draw};
+use super::{Adapter, Checks, Environment, ScheduleFile, TestSpec, consent, draw};
 use crate::episodes;
 use crate::nemesis::{check_triggers, make_tolerated};
 use crate::request::Guidance;
@@ -42,6 +44,8 @@ pub struct LoadedRequest {
     pub schedule: Option<ScheduleFile>,
     /// The kinds to draw faults from, if there is no schedule.
     pub faults: FaultSelection,
+    /// The same, only if the command line has them.
+    pub named_faults: Option<FaultSelection>,
     pub checks: Checks,
     pub environment: Environment,
     pub guidance: Guidance,
@@ -382,7 +386,7 @@ impl LoadedRequest {
 
 /// Resolves a request. `options` is [`LoadedRequest::options`], with a seed and the parameters that the adapter has drawn.
 pub fn resolve(
-    request: LoadedRequest,
+    mut request: LoadedRequest,
     adapter: Arc<dyn Adapter>,
     mut options: Options,
 ) -> Result<TestSpec, Failure> {
@@ -403,6 +407,19 @@ pub fn resolve(
         written = Some(faults);
     }
     let written_entries = written.as_ref().map_or(0, Vec::len);
+    match adapter.deployment() {
+        Some((_, deployment)) => {
+            let kinds = consent::restrict(&mut request, &mut options, written.as_deref()).map_err(&usage)?;
+            check_deployment(deployment, kinds, &adapter.capabilities(&options.settings()))
+                .map_err(&usage)?;
+        }
+        None if request.schedule.is_some() && request.named_faults.is_some() => {
+            return Err(usage(anyhow!(
+                "--schedule and --faults both choose the faults\nhint: leave one out"
+            )));
+        }
+        None => {}
+    }
     let options = request.with_setup(&*adapter, options);
     let (mut options, has_default_time) =
         request.complete(&*adapter, options, &mut written).map_err(&usage)?;
@@ -458,6 +475,7 @@ fn draw_load(adapter: &dyn Adapter, options: &mut Options, has_given_rate: bool)
     let system = adapter.capabilities(&options.settings());
     if !has_given_rate && let Some(mut rng) = draw::generator_of(options, Variation::Rate) {
         let may_rise = !system.runs_commands
+            && adapter.deployment().is_none()
             && options.settings().workload.as_str() != ordeal_system::file::jobs::WORKLOAD;
         let Settings { rate, time_ms, .. } = options.settings();
         let drawn = draw::rate(rate, may_rise, &mut rng);
@@ -470,6 +488,24 @@ fn draw_load(adapter: &dyn Adapter, options: &mut Options, has_given_rate: bool)
     {
         options.mix = Some(draw::mix(options, &system, &mut rng));
     }
+}
+
+/// Refuses the kinds for which a running node that takes them has no command.
+fn check_deployment(
+    deployment: &dyn Deployment,
+    kinds: KindSet,
+    system: &Capabilities,
+) -> anyhow::Result<()> {
+    let nodes = Vec::from_iter(deployment.addresses().keys().copied());
+    for role in roles_of(system, &nodes) {
+        // A link to a role that takes no partition is cut at both of its ends.
+        for kind in kinds.iter().filter(|&kind| kind == FaultKind::Partition || role.kinds().contains(kind)) {
+            if let Some(reason) = role.nodes.iter().find_map(|&node| deployment.obstacle(kind, node)) {
+                bail!("fault `{kind}` is unavailable: {reason}\nhint: see docs/running-clusters.md");
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Refuses an action that the system does not have.

@@ -27,7 +27,6 @@ use self::etcd::gateway::Login;
 use self::socket::Socket;
 use crate::file::schema::Builtin;
 use crate::file::template::{Hosts, Scope};
-use crate::op::probe::{PROBE_KEY, probe_write};
 use crate::op::{Client, Completion, Keys, Op, Rejected, Value as Json, reject, unsupported};
 use crate::{RoundRobin, SystemClient};
 
@@ -44,6 +43,11 @@ pub(crate) trait NodeClient: Send {
     /// Performs an operation that is not a key-value call. By default it is emulated with such calls.
     fn invoke(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Json> {
         op.emulate(Keys(&mut |key, call| self.call(key, call, deadline)))
+    }
+
+    /// Removes all keys that begin with a prefix of letters, digits and `-`. Returns false if it cannot.
+    fn remove_keys(&mut self, _prefix: &str, _deadline: Instant) -> anyhow::Result<bool> {
+        Ok(false)
     }
 
     /// As [`Client::set_paused`].
@@ -86,12 +90,14 @@ impl Builtin {
         })
     }
 
-    /// Creates a client of the node at `ip`, without connecting.
+    /// Creates a client of the node at `ip`, without connecting. Any object that it needs besides the keys of its operations
+    /// is named with `key_prefix`.
     pub(crate) fn client(
         self,
         scope: &Scope<'_>,
         ip: IpAddr,
         session: &SharedSession,
+        key_prefix: &str,
     ) -> anyhow::Result<Box<dyn NodeClient>> {
         let mut options: BTreeMap<String, String> = scope.file.client.options.clone();
         let mut choose = |name: &str, choices: &[&'static str]| {
@@ -110,18 +116,27 @@ impl Builtin {
                 let client = etcd::Etcd::new(connection, serializable).requesting_progress(is_requested);
                 Box::new(client.with_login(etcd_login(scope)?))
             }
-            Builtin::Redis => Box::new(redis::Redis::new(connection, connect("sentinel"))),
+            Builtin::Redis => {
+                let mut client = redis::Redis::new(connection, connect("sentinel"));
+                if let Some(template) = options.remove("master") {
+                    client.master_name = scope.render(&template)?;
+                }
+                Box::new(client)
+            }
             Builtin::Zookeeper => {
                 let sync = choose("reads", &["sync", "local"])? == "sync";
                 Box::new(zookeeper::ZooKeeper {
                     server: connection.address,
                     sync,
+                    root: format!("/{key_prefix}"),
                     session: Arc::clone(session),
                 })
             }
             Builtin::Postgres => {
                 let level = choose("isolation", &["serializable", "repeatable-read", "read-committed"])?;
                 let has_long_transactions = choose("transactions", &["short", "long"])? == "long";
+                // The end of a run may leave one prepared, which would hold back the vacuum of a cluster that stays up.
+                let has_long_transactions = has_long_transactions && key_prefix.is_empty();
                 Box::new(postgres::Postgres::new(connection, level.replace('-', " "), has_long_transactions))
             }
             Builtin::Json => Box::new(json::JsonLines::new(connection, scope.file.client.emulate.clone())),
@@ -130,7 +145,8 @@ impl Builtin {
                 let reads_replicas = choose("reads", &["leader", "replica"])? == "replica";
                 Box::new(
                     nats::Nats::new(connection, replicas.min(scope.node_count()))
-                        .reading_replicas(reads_replicas),
+                        .reading_replicas(reads_replicas)
+                        .with_stream_prefix(key_prefix),
                 )
             }
         };
@@ -154,14 +170,9 @@ impl Client for Adapter {
     }
 
     fn node(&self) -> Option<NodeId> {
-        self.hosts.iter().find(|(_, ip)| Some(**ip) == self.client.redirected_to()).map(|(node, _)| *node)
-    }
-}
-
-impl Calls {
-    /// Writes a key that no workload uses.
-    pub(crate) fn probe(&mut self) -> Outcome {
-        self.call(PROBE_KEY, &probe_write()).0
+        let mut nodes = self.hosts.iter().filter(|(_, ip)| Some(**ip) == self.client.redirected_to());
+        // Nodes that are already running may share an address.
+        if let (Some((node, _)), None) = (nodes.next(), nodes.next()) { Some(*node) } else { None }
     }
 }
 

@@ -20,8 +20,8 @@ use serde_json::{Value as Json, json};
 use super::{Connection, NodeClient, Op, Rejected, Socket, element, integer, reject, unsupported};
 
 /// The stream of logs and sets. The preset's leader probe names it.
-const LOGS: Stream = Stream { name: "logs", retention: "limits" };
-const QUEUES: Stream = Stream { name: "queues", retention: "workqueue" };
+const LOGS: Stream = Stream { base_name: "logs", retention: "limits" };
+const QUEUES: Stream = Stream { base_name: "queues", retention: "workqueue" };
 /// How long a consumer waits for an acknowledgement before it delivers a message again.
 const ACK_WAIT: Duration = Duration::from_secs(1);
 /// More than a queue ever holds.
@@ -40,6 +40,8 @@ pub(super) struct Nats {
     inbox: Inbox,
     replicas: usize,
     reads_replicas: bool,
+    /// Keeps its streams apart from those that the cluster had before.
+    stream_prefix: String,
     /// The queues that are known to have a consumer.
     consumers: BTreeSet<String>,
     /// The last message that was dequeued, until it is acknowledged.
@@ -48,7 +50,7 @@ pub(super) struct Nats {
 
 #[derive(Clone, Copy)]
 struct Stream {
-    name: &'static str,
+    base_name: &'static str,
     retention: &'static str,
 }
 
@@ -82,11 +84,11 @@ impl NodeClient for Nats {
     fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
         let Call::Write(value) = call else { return unsupported() };
         for stream in [LOGS, QUEUES] {
-            match self.api(&stream.subject(key), value, deadline) {
+            match self.api(&self.subject(stream, key), value, deadline) {
                 // Nothing listens on the subject, so the message has been dropped.
                 Err(error) if error.is::<Rejected>() => {
                     self.create_stream(stream, deadline)?;
-                    self.api(&stream.subject(key), value, deadline)?
+                    self.api(&self.subject(stream, key), value, deadline)?
                 }
                 result => result?,
             };
@@ -109,6 +111,17 @@ impl NodeClient for Nats {
             _ => unsupported(),
         }
     }
+
+    fn remove_keys(&mut self, prefix: &str, deadline: Instant) -> anyhow::Result<bool> {
+        for stream in [LOGS, QUEUES] {
+            self.exists(
+                &format!("$JS.API.STREAM.DELETE.{prefix}{}", stream.base_name),
+                STREAM_NOT_FOUND,
+                deadline,
+            )?;
+        }
+        Ok(true)
+    }
 }
 
 impl Nats {
@@ -121,6 +134,7 @@ impl Nats {
             inbox,
             replicas,
             reads_replicas: false,
+            stream_prefix: String::new(),
             consumers: BTreeSet::new(),
             delivered: None,
         }
@@ -128,6 +142,18 @@ impl Nats {
 
     pub(super) fn reading_replicas(self, reads_replicas: bool) -> Nats {
         Nats { reads_replicas, ..self }
+    }
+
+    pub(super) fn with_stream_prefix(self, prefix: &str) -> Nats {
+        Nats { stream_prefix: prefix.to_owned(), ..self }
+    }
+
+    fn name(&self, stream: Stream) -> String {
+        format!("{}{}", self.stream_prefix, stream.base_name)
+    }
+
+    fn subject(&self, stream: Stream, key: &str) -> String {
+        format!("{}.{key}", self.name(stream))
     }
 
     /// Returns the messages of a log or a set, from the sequence number `from` on.
@@ -143,11 +169,11 @@ impl Nats {
     }
 
     fn scan_replicas(&mut self, key: &str, from: u64, deadline: Instant) -> anyhow::Result<Vec<(u64, Json)>> {
-        let get = format!("$JS.API.DIRECT.GET.{}", LOGS.name);
+        let get = format!("$JS.API.DIRECT.GET.{}", self.name(LOGS));
         let mut messages = Vec::new();
         let mut next = from.max(1);
         loop {
-            let request = json!({"seq": next, "next_by_subj": LOGS.subject(key)});
+            let request = json!({"seq": next, "next_by_subj": self.subject(LOGS, key)});
             let message = self.request(&get, &request.to_string(), None, deadline)?;
             match (message.stored_at, message.status) {
                 (Some(sequence), None) => {
@@ -162,7 +188,7 @@ impl Nats {
 
     /// Publishes the operation's value, and returns its sequence number.
     fn publish(&mut self, stream: Stream, op: &Op, deadline: Instant) -> anyhow::Result<u64> {
-        let ack = self.api(&stream.subject(op.key_str()), &op.value.to_string(), deadline)?;
+        let ack = self.api(&self.subject(stream, op.key_str()), &op.value.to_string(), deadline)?;
         ack["seq"].as_u64().context("the acknowledgement lacks a sequence number")
     }
 
@@ -174,11 +200,11 @@ impl Nats {
         from: u64,
         deadline: Instant,
     ) -> anyhow::Result<Vec<(u64, Json)>> {
-        let get = format!("$JS.API.STREAM.MSG.GET.{}", stream.name);
+        let get = format!("$JS.API.STREAM.MSG.GET.{}", self.name(stream));
         let last = self.last_sequence(stream, key, deadline).or_else(|error| reject(format!("{error:#}")))?;
         let (mut messages, mut next) = (Vec::new(), from.max(1));
         loop {
-            let request = json!({"seq": next, "next_by_subj": stream.subject(key)});
+            let request = json!({"seq": next, "next_by_subj": self.subject(stream, key)});
             let reply = match self.api(&get, &request.to_string(), deadline) {
                 Err(error) if has_code(&error, MESSAGE_NOT_FOUND) && next > last => return Ok(messages),
                 Err(error) if has_code(&error, MESSAGE_NOT_FOUND) => return reject(UNREADABLE),
@@ -193,7 +219,8 @@ impl Nats {
 
     /// Returns the sequence number of a key's last message, or 0 if it has none.
     fn last_sequence(&mut self, stream: Stream, key: &str, deadline: Instant) -> anyhow::Result<u64> {
-        let (get, subject) = (format!("$JS.API.STREAM.MSG.GET.{}", stream.name), stream.subject(key));
+        let (get, subject) =
+            (format!("$JS.API.STREAM.MSG.GET.{}", self.name(stream)), self.subject(stream, key));
         // The key's first message may arrive between the two requests.
         for _ in 0..2 {
             match self.api(&get, &json!({"last_by_subj": subject}).to_string(), deadline) {
@@ -201,7 +228,7 @@ impl Nats {
                 reply => return reply?["message"]["seq"].as_u64().context("the reply lacks a message"),
             }
             let filter = json!({"subjects_filter": subject}).to_string();
-            let info = self.api(&format!("$JS.API.STREAM.INFO.{}", stream.name), &filter, deadline)?;
+            let info = self.api(&format!("$JS.API.STREAM.INFO.{}", self.name(stream)), &filter, deadline)?;
             if info["state"]["subjects"][&subject].as_u64().unwrap_or(0) == 0 {
                 return Ok(0);
             }
@@ -217,7 +244,8 @@ impl Nats {
             for message in self.peek(key, deadline)? {
                 received.insert(message.sequence()?, element(&message.payload));
             }
-            let info = self.api(&format!("$JS.API.CONSUMER.INFO.{}.{key}", QUEUES.name), "", deadline)?;
+            let info =
+                self.api(&format!("$JS.API.CONSUMER.INFO.{}.{key}", self.name(QUEUES)), "", deadline)?;
             let delivered = info["delivered"]["stream_seq"].as_u64().context("the reply lacks delivered")?;
             let count =
                 |field: &str| info[field].as_u64().with_context(|| format!("the reply lacks {field}"));
@@ -260,6 +288,7 @@ impl Nats {
         let (next, reply_to) = (self.pull_subject(key, deadline)?, self.inbox.next_subject());
         let request = json!({"batch": DRAIN_BATCH, "no_wait": true}).to_string();
         let handshake = |socket: &mut Socket| self.inbox.subscribe(socket);
+        let subject = self.subject(QUEUES, key);
         self.connection.with(deadline, handshake, |socket| {
             socket.send(format!("PUB {next} {reply_to} {}\r\n{request}\r\n", request.len()).as_bytes())?;
             let mut messages = Vec::new();
@@ -269,7 +298,7 @@ impl Nats {
                     ensure!(message.ends_pull(), "unexpected reply: {}", message.status.unwrap_or_default());
                     break;
                 }
-                messages.extend((message.subject == QUEUES.subject(key)).then_some(message));
+                messages.extend((message.subject == subject).then_some(message));
             }
             let subjects = messages.iter().flat_map(|message| &message.reply_to);
             socket
@@ -284,13 +313,13 @@ impl Nats {
             self.create_consumer(key, deadline).or_else(|error| reject(format!("consumer: {error:#}")))?;
             self.consumers.insert(key.to_owned());
         }
-        Ok(format!("$JS.API.CONSUMER.MSG.NEXT.{}.{key}", QUEUES.name))
+        Ok(format!("$JS.API.CONSUMER.MSG.NEXT.{}.{key}", self.name(QUEUES)))
     }
 
     fn dequeue(&mut self, key: &str, deadline: Instant) -> anyhow::Result<Json> {
         let next = self.pull_subject(key, deadline)?;
         let message =
-            self.request(&next, r#"{"batch":1,"no_wait":true}"#, Some(&QUEUES.subject(key)), deadline)?;
+            self.request(&next, r#"{"batch":1,"no_wait":true}"#, Some(&self.subject(QUEUES, key)), deadline)?;
         match &message.status {
             Some(_) if message.ends_pull() => Ok(Json::Null),
             None if message.reply_to.is_some() => Ok(element(&self.delivered.insert(message).payload)),
@@ -299,8 +328,8 @@ impl Nats {
     }
 
     fn acknowledge(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<()> {
-        let is_meant =
-            |it: &Message| it.subject == QUEUES.subject(op.key_str()) && element(&it.payload) == op.value;
+        let subject = self.subject(QUEUES, op.key_str());
+        let is_meant = |it: &Message| it.subject == subject && element(&it.payload) == op.value;
         let Some(subject) = self.delivered.take().filter(is_meant).and_then(|it| it.reply_to) else {
             return reject("the message was not delivered to this client");
         };
@@ -308,34 +337,34 @@ impl Nats {
     }
 
     fn create_stream(&mut self, stream: Stream, deadline: Instant) -> anyhow::Result<()> {
-        let Stream { name, retention } = stream;
+        let name = self.name(stream);
         if self.exists(&format!("$JS.API.STREAM.INFO.{name}"), STREAM_NOT_FOUND, deadline)? {
             return Ok(());
         }
         let config = json!({
             "name": name,
-            "subjects": [stream.subject(">")],
-            "retention": retention,
+            "subjects": [self.subject(stream, ">")],
+            "retention": stream.retention,
             "storage": "file",
             "num_replicas": self.replicas,
-            "allow_direct": self.reads_replicas && name == LOGS.name,
+            "allow_direct": self.reads_replicas && stream.base_name == LOGS.base_name,
         });
         self.api(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string(), deadline).map(drop)
     }
 
     fn create_consumer(&mut self, key: &str, deadline: Instant) -> anyhow::Result<()> {
-        let name = format!("{}.{key}", QUEUES.name);
+        let name = format!("{}.{key}", self.name(QUEUES));
         if self.exists(&format!("$JS.API.CONSUMER.INFO.{name}"), CONSUMER_NOT_FOUND, deadline)? {
             return Ok(());
         }
         let config = json!({
             "durable_name": key,
-            "filter_subject": QUEUES.subject(key),
+            "filter_subject": self.subject(QUEUES, key),
             "deliver_policy": "all",
             "ack_policy": "explicit",
             "ack_wait": u64::try_from(ACK_WAIT.as_nanos())?,
         });
-        let request = json!({"stream_name": QUEUES.name, "config": config});
+        let request = json!({"stream_name": self.name(QUEUES), "config": config});
         self.api(&format!("$JS.API.CONSUMER.DURABLE.CREATE.{name}"), &request.to_string(), deadline).map(drop)
     }
 
@@ -389,14 +418,8 @@ impl Message {
     /// Reads a delivery's position from `$JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.DELIVERIES.SEQUENCE...`.
     fn sequence(&self) -> anyhow::Result<u64> {
         let tokens = self.reply_to.iter().flat_map(|subject| subject.split('.'));
-        let sequence = tokens.skip_while(|token| *token != QUEUES.name).nth(3);
+        let sequence = tokens.skip_while(|token| !token.ends_with(QUEUES.base_name)).nth(3);
         sequence.and_then(|it| it.parse().ok()).context("the delivery lacks a sequence number")
-    }
-}
-
-impl Stream {
-    fn subject(self, key: &str) -> String {
-        format!("{}.{key}", self.name)
     }
 }
 

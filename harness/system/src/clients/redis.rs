@@ -9,7 +9,7 @@ use ordeal_history::{Answer, Call, Value};
 
 use super::{Connection, Json, Keys, NodeClient, Op, Socket, element, mismatch, reject, text, unsupported};
 
-/// The name under which Sentinel monitors the master.
+/// The name under which the preset's Sentinel monitors the master.
 const MASTER: &str = "ordeal";
 /// How long the master's address is cached. This stands in for a subscription to `+switch-master`.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,6 +20,7 @@ const CAS: &str = "local old = redis.call('GET', KEYS[1]) \
                    if old == (ARGV[2] or false) then redis.call('SET', KEYS[1], ARGV[1]) end return old";
 
 pub(super) struct Redis {
+    pub(super) master_name: String,
     master: Connection,
     sentinel: Option<Connection>,
     discovered: Option<Instant>,
@@ -27,7 +28,7 @@ pub(super) struct Redis {
 
 impl Redis {
     pub(super) fn new(master: Connection, sentinel: Option<Connection>) -> Redis {
-        Redis { master, sentinel, discovered: None }
+        Redis { master_name: MASTER.to_owned(), master, sentinel, discovered: None }
     }
 
     fn with_master<T>(
@@ -42,10 +43,11 @@ impl Redis {
     fn discover(&mut self, deadline: Instant) -> anyhow::Result<()> {
         let is_fresh = self.discovered.is_some_and(|at| at.elapsed() < DISCOVERY_INTERVAL);
         let Some(sentinel) = self.sentinel.as_mut().filter(|_| !is_fresh) else { return Ok(()) };
+        let name = &self.master_name;
         let query_master =
-            |socket: &mut Socket| command(socket, &["SENTINEL", "get-master-addr-by-name", MASTER]);
+            |socket: &mut Socket| command(socket, &["SENTINEL", "get-master-addr-by-name", name]);
         let [ip, port] = &sentinel.with(deadline, |_| Ok(()), query_master)?[..] else {
-            bail!("no master is named `{MASTER}`");
+            bail!("no master is named `{name}`");
         };
         let address = SocketAddr::new(ip.parse()?, port.parse()?);
         if address != self.master.address {
@@ -85,6 +87,27 @@ impl NodeClient for Redis {
             }
             _ => op.emulate(Keys(&mut |key, call| self.call(key, call, deadline))),
         }
+    }
+
+    fn remove_keys(&mut self, prefix: &str, deadline: Instant) -> anyhow::Result<bool> {
+        self.with_master(deadline, |socket| {
+            let mut cursor = Value::from("0");
+            loop {
+                let page =
+                    command(socket, &["SCAN", &cursor, "MATCH", &format!("{prefix}*"), "COUNT", "1000"])?;
+                let (next, keys) = page.split_first().context("the reply lacks a cursor")?;
+                if !keys.is_empty() {
+                    command(
+                        socket,
+                        &Vec::from_iter(["DEL"].into_iter().chain(keys.iter().map(Value::as_str))),
+                    )?;
+                }
+                cursor = next.clone();
+                if cursor.as_str() == "0" {
+                    return Ok(true);
+                }
+            }
+        })
     }
 
     fn redirected_to(&self) -> Option<IpAddr> {

@@ -63,6 +63,15 @@ impl Socket {
         self.stays_idle(Duration::ZERO)
     }
 
+    /// Waits up to `time` for the end of the connection, and returns whether it has come. It discards a greeting.
+    pub(crate) fn has_closed(&mut self, time: Duration) -> bool {
+        self.set_deadline(Instant::now() + time);
+        match self.0.read(&mut [0; 4096]) {
+            Ok(count) => count == 0,
+            Err(error) => error.kind() != io::ErrorKind::TimedOut,
+        }
+    }
+
     /// Waits up to `time` for data or the end of the connection, and returns whether neither came. It reads nothing.
     pub(crate) fn stays_idle(&mut self, time: Duration) -> bool {
         self.set_deadline(Instant::now() + time);

@@ -137,7 +137,7 @@ impl Drop for Group {
 }
 
 /// Runs a command to completion and returns its status with its combined stdout and stderr.
-pub(super) fn output(mut command: Command, timeout: Duration) -> anyhow::Result<(ExitStatus, Foreign)> {
+pub(crate) fn output(mut command: Command, timeout: Duration) -> anyhow::Result<(ExitStatus, Foreign)> {
     let log = Output::new()?;
     command.stdin(Stdio::null()).stdout(log.stdio()?);
     let status = wait(&mut command, &log, timeout, &|| Ok(()))?;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use ordeal_base::threads::Lock;
 use ordeal_client::wire::NodeId;
-use ordeal_history::Outcome;
+use ordeal_history::{Call, Outcome};
 use ordeal_lab::sandbox::command::Launch;
 use ordeal_lab::sandbox::offline::CANNOT_START;
 use serde_json::Value as Json;
@@ -29,8 +29,9 @@ use super::variables::Variables;
 use super::{PROBE_TIMEOUT, child, commands, hosts_of, parse_hosts};
 use crate::clients::process::{ProcessClient, START_GRACE, Shared};
 use crate::clients::{Adapter, Calls, NodeClient, SharedSession};
+use crate::op::probe::{PROBE_KEY, probe_write};
 use crate::op::{Client, Op};
-use crate::{ClientSetup, RoundRobin, Routing};
+use crate::{ClientSetup, RoundRobin, Routing, SystemClient};
 
 /// A client of one of these workloads has a `write` of a key.
 const KEY_VALUE_WORKLOADS: [&str; 5] = ["mixed", "register", "cas", "append", "list-append"];
@@ -93,12 +94,25 @@ impl<'a> Clients<'a> {
         let mut client = self.round_robin(&hosts, NodeId(1), PROBE_TIMEOUT)?;
         let mut reasons = Vec::new();
         for _ in hosts {
-            match client.probe() {
+            match client.call(&self.probe_key(), &probe_write()).0 {
                 Outcome::Ok(..) => return Ok(()),
                 Outcome::Failed(reason) | Outcome::Unknown(reason) => reasons.push(reason),
             }
         }
         bail!("{}{}", reasons.join("; "), self.shared.log_tail())
+    }
+
+    /// Returns whether a node answers a read in time, or `None` if that cannot be asked quickly.
+    pub(super) fn answers_read(&self, node: NodeId, timeout: Duration) -> Option<bool> {
+        if self.file.client.builtin.is_none()
+            || !self.takes_probe_reads()
+            || !self.layout.table(node).serves()
+        {
+            return None;
+        }
+        let mut client =
+            self.node_client(node, self.attachment.hosts.get()?, timeout, &SharedSession::default()).ok()?;
+        Some(client.call(&self.probe_key(), &Call::Read, Instant::now() + timeout).is_ok())
     }
 
     /// Returns whether its client has a `write` of a key.
@@ -122,7 +136,7 @@ impl<'a> Clients<'a> {
         let warms_up = routing != Routing::Replica && self.file.client.command.is_some();
         if warms_up && self.takes_probe_writes() {
             // Starts the process now. Otherwise a slow runtime would miss the first faults.
-            client.probe();
+            client.call(&self.probe_key(), &probe_write());
         }
         Ok(client)
     }
@@ -137,7 +151,12 @@ impl<'a> Clients<'a> {
         let ip = *hosts.get(&node).context("the node is not in this cluster")?;
         let Some(command) = self.client_command(node, hosts, timeout)? else {
             let builtin = self.file.client.builtin.context("the system file has no [client]")?;
-            return builtin.client(&self.client_scope(node, hosts, timeout), ip, session);
+            return builtin.client(
+                &self.client_scope(node, hosts, timeout),
+                ip,
+                session,
+                self.attachment.key_prefix(),
+            );
         };
         let emulated = self.definition.emulated_workloads().to_vec();
         Ok(Box::new(ProcessClient::new(command, Arc::clone(self.shared), emulated)))
@@ -180,6 +199,10 @@ impl<'a> Clients<'a> {
         client
             .invoke(&op, Instant::now() + timeout)
             .with_context(|| format!("ask the client for `{function}`"))
+    }
+
+    fn probe_key(&self) -> String {
+        format!("{}{PROBE_KEY}", self.attachment.key_prefix())
     }
 
     fn round_robin(&self, targets: &Hosts, first: NodeId, timeout: Duration) -> anyhow::Result<Calls> {

@@ -81,9 +81,14 @@ impl<'a> Definition<'a> {
         Ok(defaults)
     }
 
-    /// Checks that `net` selects the kernel backend. Nodes that advertise their addresses would bypass a
-    /// proxy.
+    /// Checks that its nodes can be started, which needs the kernel backend. Nodes that advertise their addresses would
+    /// bypass a proxy.
     pub fn check_network(&self, net: NetChoice) -> anyhow::Result<()> {
+        ensure!(
+            !self.file.lists_nodes(),
+            "the file of {} lists running nodes, which Ordeal cannot start\nhint: test them with `ordeal run`",
+            self.file.name
+        );
         let choice = lab::choose(net)?;
         let hint = match net {
             NetChoice::Proxy => "leave out --net proxy",

@@ -105,6 +105,8 @@ impl DryRun<'_> {
             note("[ready]", probe.dry_run(&self.system.variables().scope_before_setup(node, &hosts)).err());
         }
         let scope = self.system.variables().scope_at(node, &hosts);
+        let mut host_commands = file.hosts.iter().flat_map(|hosts| hosts.commands());
+        note("[hosts]", host_commands.find_map(|argv| scope.words(argv).err()));
         note("[[after_start]]", admin::dry_run(&file.after_start, scope.clone()).err());
         let probes =
             [("[leader]", &file.leader), ("[applied]", &file.applied), ("[snapshots]", &file.snapshots)];

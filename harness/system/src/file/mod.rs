@@ -13,7 +13,8 @@
 //! | `Status`, `Admin`, `Diagnostics`, `Setup` | The probes and steps that consist of such requests |
 //! | `DryRun`, `Declarations`, `Reconfiguration` | Checks and descriptions of the whole |
 //!
-//! Every node has its own IP address, so these systems need the kernel network backend.
+//! Every node has its own IP address, so these systems need the kernel network backend. `running` binds a file to nodes
+//! that are already up instead.
 
 mod admin;
 mod attachment;
@@ -41,6 +42,8 @@ mod publish;
 mod reconfigure;
 mod relocation;
 mod roles;
+mod running;
+mod running_spec;
 pub(crate) mod schema;
 pub mod secrets;
 mod setup;
@@ -112,6 +115,7 @@ use crate::build::hash_files;
 use crate::clients::process::Shared;
 pub use crate::clients::process::encode as encode_request;
 use crate::op::Client;
+use crate::running::Attachable;
 use crate::sdk::Reporting;
 use crate::{
     Bootstrap, Capabilities, ClientSetup, ClusterAdmin, Diagnostic, Gauge, Hosting, NodeAccess, NodeView,
@@ -533,14 +537,24 @@ impl ExternalSystem {
         if let Some(namespace) = &namespace {
             self.attachment.namespaces.locked().insert(place.node, namespace.clone());
         }
-        let (hosts, absolute) = (hosts_of(place)?, std::path::absolute(dir)?);
-        if self.definition().has_machines() {
+        self.bind_to_hosts(hosts_of(place)?, dir, dir)?;
+        self.previous().map_or(Ok(()), |previous| previous.bind_to_cluster(place, dir, namespace))
+    }
+
+    /// `cluster_dir` has the nodes' directories and what they have captured, and `dir` receives this process's files.
+    fn bind_to_hosts(&self, hosts: Hosts, dir: &Path, cluster_dir: &Path) -> anyhow::Result<()> {
+        let absolute = std::path::absolute(cluster_dir)?;
+        if self.definition().has_machines() && !self.lists_nodes() {
             publish_names(&names::host_lines(&self.layout, &hosts), &dir.join("hosts"))?;
         }
         self.attachment.hosts.get_or_init(|| hosts);
-        self.captures().load_captured(dir)?;
-        self.captures().load_node_values(&Vec::from_iter(self.attachment.hosts()?.keys().copied()), dir)?;
-        inline_files::write_inline_files(&self.layout, self.attachment.cluster_dir.get_or_init(|| absolute))?;
+        self.captures().load_captured(cluster_dir)?;
+        self.captures()
+            .load_node_values(&Vec::from_iter(self.attachment.hosts()?.keys().copied()), cluster_dir)?;
+        let cluster_dir = self.attachment.cluster_dir.get_or_init(|| absolute);
+        if self.attachment.deployment.get().is_none() {
+            inline_files::write_inline_files(&self.layout, cluster_dir)?;
+        }
         let has_client_process = |system: &ExternalSystem| system.file.client.command.is_some();
         if self.shared.log.get().is_none()
             && self.previous().into_iter().chain([self]).any(has_client_process)
@@ -551,7 +565,7 @@ impl ExternalSystem {
                 system.shared.log.get_or_init(|| Arc::clone(&log));
             }
         }
-        self.previous().map_or(Ok(()), |previous| previous.bind_to_cluster(place, dir, namespace))
+        Ok(())
     }
 
     /// Makes client processes and commands run at the speed of the nodes.
@@ -668,8 +682,12 @@ impl System for ExternalSystem {
     }
 
     fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
-        let (&node, _) = self.attachment.hosts.get()?.iter().find(|(_, ip)| **ip == address.ip())?;
-        self.status().role(node, timeout)
+        // Listed nodes may differ only in their ports.
+        let node = match self.attachment.deployment.get() {
+            Some(deployment) => deployment.addresses().iter().find(|(_, own)| **own == address)?.0,
+            None => self.attachment.hosts.get()?.iter().find(|(_, ip)| **ip == address.ip())?.0,
+        };
+        self.status().role(*node, timeout)
     }
 
     fn gauge(&self, node: NodeId, gauge: Gauge, output: &dyn Fn() -> String) -> Option<u64> {
@@ -693,6 +711,10 @@ impl System for ExternalSystem {
     }
 
     fn diagnostics(&self, access: &NodeAccess) -> Vec<Diagnostic> {
+        // Those of a local cluster were written for a cluster of the run's own, and may read any key.
+        if self.attachment.deployment.get().is_some() && !self.lists_nodes() {
+            return Vec::new();
+        }
         self.diagnosis().run_diagnostics(access.node)
     }
 
@@ -725,6 +747,10 @@ impl System for ExternalSystem {
     }
 
     fn workloads(&self) -> Option<&dyn Workloads> {
+        Some(self)
+    }
+
+    fn attachable(&self) -> Option<&dyn Attachable> {
         Some(self)
     }
 

@@ -59,9 +59,9 @@ impl Probe {
         let expect = self.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         self.command.iter().try_for_each(|argv| scope.command(argv, &BTreeMap::new()).map(drop))?;
         if let Some(argv) = &self.exec {
-            match scope.file.image {
-                Some(_) => _ = scope.words(argv)?,
-                None => _ = scope.command(argv, &BTreeMap::new())?,
+            match scope.file.image.is_some() || scope.file.lists_nodes() {
+                true => _ = scope.words(argv)?,
+                false => _ = scope.command(argv, &BTreeMap::new())?,
             }
         }
         Ok(expect.iter().flat_map(|regex| regex.capture_names().flatten()).map(str::to_owned).collect())
@@ -127,6 +127,14 @@ impl Prober<'_> {
         let timeout = probe.timeout.map_or(timeout, |own| own.0);
         let expect = probe.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         let body = probe.body.as_ref().map(|body| scope.render(body)).transpose()?;
+        let on_node = match self.command_site {
+            Site::Host => probe.exec.as_ref(),
+            Site::Node => probe.exec.as_ref().or(probe.command.as_ref()),
+        };
+        if let Some((argv, deployment)) = on_node.zip(self.attachment.deployment.get()) {
+            let (code, text) = deployment.exec(node, &scope.words(argv)?, timeout)?;
+            return Ok(Reply { text, failure: (code != 0).then(|| format!("exit status: {code}")), expect });
+        }
         if let Some(command) = self.command(probe, node, scope)? {
             let (status, text) = child::output(command, timeout)?;
             return Ok(Reply { text, failure: (!status.success()).then(|| status.to_string()), expect });

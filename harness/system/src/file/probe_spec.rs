@@ -41,6 +41,10 @@ impl Probe {
         Probe { exec: Some(exec), timeout: Some(Timeout(Duration::from_secs(30))), ..Probe::default() }
     }
 
+    pub(super) fn without_timeout(&self) -> Probe {
+        Probe { timeout: None, ..self.clone() }
+    }
+
     /// Returns whether it has no keys, and so only connects to the client port.
     pub(super) fn is_empty(&self) -> bool {
         let names_target = self.port.is_some() || self.socket.is_some();

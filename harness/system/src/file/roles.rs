@@ -18,6 +18,7 @@ use super::inline_files::InlineFile;
 use super::names::{is_alias, is_hostname};
 use super::probe_spec::{Probe, Steps};
 use super::publish::Published;
+use super::running_spec::{HostsSpec, NodeSpec};
 use super::schema::{Nodes, Program, Scalar, SystemFile, Timeout};
 use super::template::{Hosts, Scope};
 use super::volumes::Volume;
@@ -54,18 +55,22 @@ macro_rules! role_table {
 }
 
 role_table! {
-    inline_files: BTreeMap<String, InlineFile>, publish: Vec<Published>, after_start: Vec<Probe>,
+    nodes: Vec<NodeSpec>, inline_files: BTreeMap<String, InlineFile>, publish: Vec<Published>, after_start: Vec<Probe>,
     diagnostics: BTreeMap<String, Steps>,
     ports: BTreeMap<String, NonZeroU16>, files: BTreeMap<String, String>, init: Vec<Program>, process: Vec<Program>,
     lock_files: Vec<String>, log_files: Vec<String>, non_root: bool, start_in_order: bool, aliases: Vec<String>,
     volumes: Vec<String>, tmpfs: Vec<String>, sysctls: BTreeMap<String, Scalar>, retries_start: bool, may_exit: bool;
     image: String, hostname: String, data_dir: String, faults: Vec<String>, fails_over: bool, ready: Probe,
-    leader: Probe, applied: Probe, snapshots: Probe, stop_grace_period: Timeout
+    leader: Probe, applied: Probe, snapshots: Probe, stop_grace_period: Timeout, hosts: HostsSpec
 }
 
 impl RoleTable {
     pub(crate) fn has_image(&self) -> bool {
         self.image.is_some()
+    }
+
+    pub(crate) fn lists_nodes(&self) -> bool {
+        self.nodes.is_some()
     }
 }
 
@@ -87,7 +92,7 @@ pub(crate) struct Layout {
 }
 
 /// The nodes that one table describes.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Table {
     /// Empty in a file without roles.
     pub(crate) role: String,
@@ -116,7 +121,11 @@ impl Layout {
     /// Numbers the nodes, with the parameters that are in effect.
     pub(crate) fn of(file: &SystemFile, here: &Path) -> anyhow::Result<Layout> {
         let mut layout = Layout::default();
-        for (table, count) in tables(file, here)? {
+        let mut tables = tables(file, here)?;
+        if file.lists_nodes() {
+            tables = of_listed_nodes(tables)?;
+        }
+        for (table, count) in tables {
             layout.tables.push(table);
             let added = (1..=count).try_for_each(|replica| layout.add_node(replica, here));
             added.map_err(|error| layout.tables[layout.tables.len() - 1].in_context(error))?;
@@ -380,6 +389,27 @@ impl Table {
     pub(crate) fn in_context(&self, error: anyhow::Error) -> anyhow::Error {
         if self.role.is_empty() { error } else { error.context(format!("role {}", self.role)) }
     }
+}
+
+/// Gives each listed node a table of its own, since it may have its own client port.
+fn of_listed_nodes(tables: Vec<(Table, u32)>) -> anyhow::Result<Vec<(Table, u32)>> {
+    let mut single = Vec::new();
+    for (table, _) in tables {
+        for node in &table.file.nodes {
+            let mut own = table.clone();
+            own.file.nodes = vec![node.clone()];
+            own.file.ports.extend(node.port.map(|port| ("client".to_owned(), port)));
+            own.file.validate_node().map_err(|error| table.in_context(error))?;
+            single.push((own, 1));
+        }
+    }
+    ensure!(
+        (1..=NODES_MAX).contains(&single.len()),
+        "a file lists 1 to {NODES_MAX} nodes, not {}",
+        single.len()
+    );
+    single[0].0.file.validate_requests()?;
+    Ok(single)
 }
 
 /// Returns the tables in the order of their nodes, each with its count.

@@ -15,6 +15,7 @@ use super::engine::literal;
 use super::inline_files::InlineFile;
 use super::probe_spec::{AdminSpec, Probe, Steps};
 use super::roles::RoleTable;
+use super::running_spec::{self, HostsSpec, NodeSpec};
 use super::states::StateSpec;
 use super::{commands, diagnostics};
 use crate::faults::allowed::AllowedFaults;
@@ -37,7 +38,13 @@ pub(crate) struct SystemFile {
     /// The likely mistakes in a compose file.
     #[serde(skip)]
     pub(crate) warnings: Vec<String>,
+    #[serde(default)]
     pub(crate) name: String,
+    pub(crate) preset: Option<String>,
+    /// The nodes that are already running. In the table of a layout, it is that table's one node.
+    #[serde(default)]
+    pub(crate) nodes: Vec<NodeSpec>,
+    pub(crate) hosts: Option<HostsSpec>,
     #[serde(default)]
     pub(crate) description: String,
     pub(crate) install: Option<String>,
@@ -311,6 +318,20 @@ impl SystemFile {
                 }
             }
         })?;
+        if file.lists_nodes() {
+            let own: toml::Table = text.parse()?;
+            running_spec::check_keys(&own)?;
+            if let Some(preset) = &file.preset {
+                file = running_spec::inherit(preset, own)?.try_into()?;
+            }
+        } else {
+            ensure!(
+                file.preset.is_none(),
+                "`preset` needs `nodes`, the addresses of nodes that are running
+\
+                 hint: to change how a preset starts its nodes, copy it with `ordeal system init --from PRESET`"
+            );
+        }
         file.declare_varied()?;
         file.validate()?;
         (file.text, file.stored) = (source.to_owned(), text.to_owned());
@@ -389,19 +410,22 @@ impl SystemFile {
     }
 
     fn validate(&self) -> anyhow::Result<()> {
-        ensure!(
-            !self.name.is_empty() && !self.name.contains(char::is_control),
-            "`name` must be one line of text"
-        );
+        ensure!(!self.name.is_empty(), "`name` is missing or empty");
+        ensure!(!self.name.contains(char::is_control), "`name` must be one line of text");
         if self.roles.is_empty() {
-            let is_empty = self.process.is_empty() && self.image.is_none();
+            let is_empty = self.process.is_empty() && self.image.is_none() && self.nodes.is_empty();
+            let has_own_ports = !self.nodes.is_empty() && self.nodes.iter().all(|node| node.port.is_some());
             let has_only_commands = !self.has_client() && (self.commands.is_some() || self.image.is_some());
+            self.validate_listed_nodes()?;
             ensure!(
-                is_empty || has_only_commands || self.ports.contains_key("client"),
+                is_empty || has_only_commands || has_own_ports || self.ports.contains_key("client"),
                 "[ports] needs a port named `client`"
             );
-            self.validate_node()?;
-            self.validate_requests()?;
+            // Listed nodes are checked one by one, each with its own port.
+            if self.nodes.is_empty() {
+                self.validate_node()?;
+                self.validate_requests()?;
+            }
         } else {
             let has_size = self.min_nodes.or(self.max_nodes).is_some() || self.defaults.contains_key("nodes");
             ensure!(!has_size, "the `count` of each [[role]] sets the number of nodes, and no other key may");
@@ -452,9 +476,10 @@ impl SystemFile {
     pub(crate) fn validate_node(&self) -> anyhow::Result<()> {
         let has_image = self.image.is_some();
         ensure!(
-            has_image || !self.process.is_empty(),
+            has_image || !self.process.is_empty() || !self.nodes.is_empty(),
             "a node needs at least one [[process]], or an `image`"
         );
+        self.validate_listed_nodes()?;
         ensure!(self.process.iter().all(|program| program.on.is_none()), "only an [[init]] step takes `on`");
         ensure!(self.process.iter().all(|program| program.expect.is_none()), "[[process]] takes no `expect`");
         self.validate_node_values().context("[[init]]")?;

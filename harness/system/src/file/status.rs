@@ -63,6 +63,28 @@ impl Status<'_> {
         (!probe.is_empty() || file.ports.contains_key("client")).then_some(probe)
     }
 
+    /// Returns whether a node answers one of its probes in time, or `None` if none would show that.
+    pub(super) fn answers(&self, node: NodeId, timeout: Duration) -> Option<bool> {
+        let file = self.layout.file_of(node);
+        let scope = self.variables.scope_at(node, self.attachment.hosts.get()?);
+        let ask = |probe: &Probe| self.prober.run_probe(&probe.without_timeout(), node, &scope, timeout);
+        // 1. Any reply over the network is an answer. A proxy in front of a dead node closes the connection without one.
+        let mut probes = [&file.leader, &file.applied, &file.ready].into_iter().flatten();
+        if let Some(probe) = probes.find(|probe| probe.http.is_some() || probe.send.is_some()) {
+            return Some(
+                ask(probe).is_ok_and(|reply| probe.http.is_some() || !reply.text.unmasked().is_empty()),
+            );
+        }
+        // 2. A program may fail for any reason, so only its success counts. It may be slow to start.
+        let is_program =
+            |probe: &&Probe| probe.command.is_some() || probe.exec.is_some() || probe.client.is_some();
+        if let Some(probe) = [&file.applied, &file.ready].into_iter().flatten().find(is_program) {
+            return Some(ask(probe).is_ok_and(|reply| reply.check().is_ok()));
+        }
+        // 3. The node's own client needs the node.
+        self.prober.clients.answers_read(node, timeout)
+    }
+
     /// Runs the leader probe.
     pub(super) fn role(&self, node: NodeId, timeout: Duration) -> Option<NodeView> {
         let (probe, hosts) = (self.layout.file_of(node).leader.as_ref()?, self.attachment.hosts.get()?);

@@ -12,6 +12,7 @@ use super::attachment::Attachment;
 use super::captures::Captures;
 use super::hosts_of;
 use super::roles::Layout;
+use super::running::KEY_PREFIX;
 use super::template::{Hosts, Scope};
 use crate::Place;
 
@@ -50,6 +51,7 @@ impl<'a> Variables<'a> {
         let peers = self.layout.peers(node, hosts);
         let version = self.version.get().map_or("", String::as_str);
         let mut scope = Scope::new(self.layout.file_of(node), self.here).with("server_version", version);
+        scope = scope.with(KEY_PREFIX, self.attachment.key_prefix());
         scope = scope
             .with("node_count", i64::try_from(peers.len()).unwrap_or(i64::MAX))
             .with("nodes", list(peers));
@@ -104,6 +106,7 @@ impl<'a> Variables<'a> {
         ];
         let captured =
             self.captures.values_of(id, hosts).into_iter().map(|(name, value)| (name, value.into()));
-        fields.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(captured).collect()
+        let host = table.file.nodes.first().map(|listed| ("host", listed.host.as_str().into()));
+        fields.into_iter().chain(host).map(|(name, value)| (name.to_owned(), value)).chain(captured).collect()
     }
 }

@@ -7,6 +7,7 @@
 //! * Commands come in any order, so one may end another's fault, as a kill ends a pause. Each command therefore finishes by
 //!   closing the records of faults that are over.
 
+mod for_run;
 mod links;
 mod record;
 mod words;
@@ -27,6 +28,7 @@ use ordeal_results::artifacts::fault_log::FaultLog;
 use ordeal_system::faults::{Driver, Effect, Overlap};
 use ordeal_system::leaders;
 
+pub use self::for_run::KnownFault;
 pub use self::record::CALM_MS;
 use self::record::Record;
 use self::words::RUN_HINT;
@@ -49,6 +51,8 @@ pub struct ManualFaults<'a> {
     records: BTreeMap<usize, Record>,
     /// The lines that have not been shown yet.
     evidence: Vec<String>,
+    /// Whether the present command is that of a run.
+    is_for_run: bool,
 }
 
 impl<'a> ManualFaults<'a> {
@@ -57,7 +61,14 @@ impl<'a> ManualFaults<'a> {
         let mut injector = Injector::new(None, cluster, log);
         injector.cuts_any_link = true;
         let names = NodeNames::of(&cluster.system().capabilities());
-        ManualFaults { cluster, injector, names, records: BTreeMap::new(), evidence: Vec::new() }
+        ManualFaults {
+            cluster,
+            injector,
+            names,
+            records: BTreeMap::new(),
+            evidence: Vec::new(),
+            is_for_run: false,
+        }
     }
 
     /// Returns the names that may stand for nodes.
@@ -103,7 +114,7 @@ impl<'a> ManualFaults<'a> {
     /// Cuts exactly these links. The earlier partitions end afterwards, so that no link heals between the two.
     pub fn partition(&mut self, label: &str, links: BTreeSet<Link>) -> anyhow::Result<()> {
         ensure!(!links.is_empty(), "{label}: there is no such link");
-        let earlier = self.active_of_kind(FaultKind::Partition);
+        let earlier = self.own_partitions();
         let faults = links::as_cuts(&links);
         self.apply(faults, partition::injection(Cut { name: label.to_owned(), links }), None)?;
         for number in earlier {
@@ -344,7 +355,8 @@ impl<'a> ManualFaults<'a> {
 
     fn new_record(&self, label: String, faults: Vec<Fault>, for_ms: Option<u64>) -> Record {
         let at_ms = self.now_ms();
-        Record { label, faults, at_ms, until_ms: for_ms.map(|for_ms| at_ms + for_ms), is_active: true }
+        let until_ms = for_ms.map(|for_ms| at_ms + for_ms);
+        Record { label, faults, at_ms, until_ms, is_active: true, is_of_run: self.is_for_run }
     }
 
     /// Keeps the record of a fault that has begun. Any other outcome is an error.
@@ -469,6 +481,13 @@ impl<'a> ManualFaults<'a> {
 
     fn active(&self) -> impl Iterator<Item = &Record> {
         self.records.values().filter(|record| record.is_active)
+    }
+
+    /// Returns the active partitions that a new one replaces.
+    fn own_partitions(&self) -> Vec<usize> {
+        self.active_where(|record| {
+            record.kind() == FaultKind::Partition && record.is_of_run == self.is_for_run
+        })
     }
 
     fn active_of_kind(&self, kind: FaultKind) -> Vec<usize> {

@@ -16,6 +16,8 @@ pub(super) struct Record {
     /// When it has ended, or is to end.
     pub(super) until_ms: Option<u64>,
     pub(super) is_active: bool,
+    /// Whether a run has asked for it.
+    pub(super) is_of_run: bool,
 }
 
 impl Record {

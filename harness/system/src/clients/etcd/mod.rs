@@ -76,6 +76,14 @@ impl NodeClient for Etcd {
             _ => op.emulate(Keys(&mut |key, call| self.call(key, call, deadline))),
         }
     }
+
+    fn remove_keys(&mut self, prefix: &str, deadline: Instant) -> anyhow::Result<bool> {
+        self.gateway.deadline = deadline;
+        let mut request = range(prefix);
+        // No key of a workload has this byte, which UTF-8 never uses.
+        request["range_end"] = STANDARD.encode([prefix.as_bytes(), &[0xff]].concat()).into();
+        self.gateway.post("kv/deleterange", &request).map(|_| true)
+    }
 }
 
 fn listing(gateway: &mut Gateway, op: &Op, serializable: bool) -> anyhow::Result<Json> {

@@ -52,6 +52,11 @@ impl NodeClient for Postgres {
             _ => unsupported(),
         })
     }
+
+    fn remove_keys(&mut self, prefix: &str, deadline: Instant) -> anyhow::Result<bool> {
+        let sql = format!("delete from ordeal where starts_with(k, {})", literal(prefix));
+        self.connection.with(deadline, log_in, |socket| query(socket, &sql)).map(|_| true)
+    }
 }
 
 impl Postgres {

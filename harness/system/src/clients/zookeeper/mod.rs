@@ -1,7 +1,8 @@
 //! ZooKeeper's client protocol. Each key is a znode below the root. The clients of the nodes share one [`Session`].
 //!
 //! A conditional write names the version that it read, but a znode that is deleted and created again starts
-//! over at version 0. Every delete therefore also raises the version of the root, which such a write checks.
+//! over at version 0. Every delete therefore also raises the version of the root, which such a write checks. The
+//! root of a cluster that was already running is not ours to change, so a znode of the run takes its part there.
 
 mod record;
 mod session;
@@ -23,6 +24,7 @@ const CREATE: i32 = 1;
 const DELETE: i32 = 2;
 const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
+const GET_CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
 const CHECK: i32 = 13;
 const MULTI: i32 = 14;
@@ -41,6 +43,8 @@ pub(super) struct ZooKeeper {
     pub(super) server: SocketAddr,
     /// Whether each read is preceded by `sync`.
     pub(super) sync: bool,
+    /// The znode whose version counts the deletes.
+    pub(super) root: String,
     pub(super) session: SharedSession,
 }
 
@@ -64,11 +68,28 @@ impl NodeClient for ZooKeeper {
         session.attach(self.server, deadline)?;
         op.emulate(Keys(&mut |key, call| self.perform(&mut session, key, call)))
     }
+
+    fn remove_keys(&mut self, prefix: &str, deadline: Instant) -> anyhow::Result<bool> {
+        let mut session = self.session.locked();
+        session.attach(self.server, deadline)?;
+        session.request(&Record::request(SYNC, ROOT))?;
+        let names = session.request(&Record::request(GET_CHILDREN, ROOT).raw(&[0]))?.context("no root")?;
+        let names = &mut &names[..];
+        for _ in 0..take_i32(names)? {
+            let length = usize::try_from(take_i32(names)?)?;
+            let name = text(take(names, length)?);
+            if name.starts_with(prefix) {
+                session.request(&Record::request(DELETE, &format!("/{name}")).int(ANY_VERSION))?;
+            }
+        }
+        Ok(true)
+    }
 }
 
 impl ZooKeeper {
     fn perform(&self, session: &mut Session, key: &str, call: &Call) -> anyhow::Result<Answer> {
         let path = &format!("/{key}");
+        let root = &self.root;
         match call {
             Call::Read => {
                 if self.sync {
@@ -79,24 +100,24 @@ impl ZooKeeper {
             Call::Write(value) => {
                 let set = Record::request(SET_DATA, path).buffer(value.as_bytes()).int(ANY_VERSION);
                 if session.request(&set)?.is_none() {
-                    replace(session, path, None, value)?;
+                    create(session, path, value)?;
                 }
                 Ok(Answer::Done)
             }
             Call::Append(suffix) => {
-                let (old, versions) = get_for_update(session, path)?.unzip();
+                let (old, versions) = get_for_update(session, root, path)?.unzip();
                 let new = format!("{}{suffix}", old.as_deref().unwrap_or_default());
-                replace(session, path, versions, &new).map(|()| Answer::Done)
+                replace(session, root, path, versions, &new).map(|()| Answer::Done)
             }
             Call::Cas { expected, new } => {
-                let (old, versions) = get_for_update(session, path)?.unzip();
+                let (old, versions) = get_for_update(session, root, path)?.unzip();
                 // This read may be stale, so a mismatch says nothing about the current value.
                 if old != *expected {
                     return reject("read another value");
                 }
-                replace(session, path, versions, new).map(|()| Answer::CasDone)
+                replace(session, root, path, versions, new).map(|()| Answer::CasDone)
             }
-            Call::Delete => delete(session, path).map(|()| Answer::Done),
+            Call::Delete => delete(session, root, path).map(|()| Answer::Done),
             Call::Txn(_) => unsupported(),
         }
     }
@@ -114,29 +135,52 @@ fn get(session: &mut Session, path: &str) -> anyhow::Result<Option<(Value, i32)>
 }
 
 /// Reads the root first, so that its version predates any delete that the read of the znode misses.
-fn get_for_update(session: &mut Session, path: &str) -> anyhow::Result<Option<(Value, Versions)>> {
-    let (_, root) = get(session, ROOT)?.context("the root does not exist")?;
+fn get_for_update(
+    session: &mut Session,
+    root: &str,
+    path: &str,
+) -> anyhow::Result<Option<(Value, Versions)>> {
+    let root = root_version(session, root)?;
     Ok(get(session, path)?.map(|(value, znode)| (value, Versions { znode, root })))
 }
 
+/// Creates the root if it is a znode of the run that does not exist yet.
+fn root_version(session: &mut Session, root: &str) -> anyhow::Result<i32> {
+    match get(session, root)? {
+        Some((_, version)) => Ok(version),
+        None => create(session, root, "").map(|()| 0),
+    }
+}
+
+fn create(session: &mut Session, path: &str, value: &str) -> anyhow::Result<()> {
+    let create = Record::request(CREATE, path).buffer(value.as_bytes());
+    // An ACL of one entry, and no flags.
+    let create = create.int(1).int(ALL_PERMISSIONS).buffer(b"world").buffer(b"anyone").int(0);
+    session.request(&create)?.map_or_else(|| reject("no such znode"), |_| Ok(()))
+}
+
 /// Writes a znode if it has `versions`, or creates it if `versions` is `None`.
-fn replace(session: &mut Session, path: &str, versions: Option<Versions>, value: &str) -> anyhow::Result<()> {
-    let Some(Versions { znode, root }) = versions else {
-        let create = Record::request(CREATE, path).buffer(value.as_bytes());
-        // An ACL of one entry, and no flags.
-        let create = create.int(1).int(ALL_PERMISSIONS).buffer(b"world").buffer(b"anyone").int(0);
-        return session.request(&create)?.map_or_else(|| reject("no such znode"), |_| Ok(()));
-    };
-    let set = Record::default().int(MULTI).step(SET_DATA, path).buffer(value.as_bytes()).int(znode);
-    match multi(session, set.step(CHECK, ROOT).int(root))? {
+fn replace(
+    session: &mut Session,
+    root: &str,
+    path: &str,
+    versions: Option<Versions>,
+    value: &str,
+) -> anyhow::Result<()> {
+    let Some(versions) = versions else { return create(session, path, value) };
+    let set = Record::default().int(MULTI).step(SET_DATA, path).buffer(value.as_bytes()).int(versions.znode);
+    match multi(session, set.step(CHECK, root).int(versions.root))? {
         None => Ok(()),
         Some(_) => reject("conflict with another write"),
     }
 }
 
-fn delete(session: &mut Session, path: &str) -> anyhow::Result<()> {
+fn delete(session: &mut Session, root: &str, path: &str) -> anyhow::Result<()> {
+    if root != ROOT {
+        root_version(session, root)?;
+    }
     let delete = Record::default().int(MULTI).step(DELETE, path).int(ANY_VERSION);
-    match multi(session, delete.step(SET_DATA, ROOT).buffer(b"").int(ANY_VERSION))? {
+    match multi(session, delete.step(SET_DATA, root).buffer(b"").int(ANY_VERSION))? {
         None | Some(NO_NODE) => Ok(()),
         Some(code) => bail!("ZooKeeper error {code}"),
     }

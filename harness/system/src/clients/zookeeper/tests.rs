@@ -65,7 +65,12 @@ fn outcomes(calls: &[(usize, Call)], servers: impl FnOnce(&[TcpListener; 2]) + S
         scope.spawn(move || servers(&listeners));
         let mut outcomes = Vec::new();
         for (server, call) in calls {
-            let mut client = ZooKeeper { server: addresses[*server], sync: false, session: session.clone() };
+            let mut client = ZooKeeper {
+                server: addresses[*server],
+                sync: false,
+                root: ROOT.to_owned(),
+                session: session.clone(),
+            };
             outcomes.push(match client.call("k", call, soon()) {
                 Ok(_) => "ok",
                 Err(error) if error.is::<Rejected>() => "fail",
@@ -80,7 +85,11 @@ fn outcomes(calls: &[(usize, Call)], servers: impl FnOnce(&[TcpListener; 2]) + S
 fn a_truncated_reply_is_never_an_answer() {
     let read = |connection: Connection| {
         let session = SharedSession::default();
-        ZooKeeper { server: connection.address, sync: false, session }.call("k", &Call::Read, soon())
+        ZooKeeper { server: connection.address, sync: false, root: ROOT.to_owned(), session }.call(
+            "k",
+            &Call::Read,
+            soon(),
+        )
     };
     assert_needs_whole_reply(&[granted(1), data(1, 1)].concat(), &Answer::Value(Some("123".into())), read);
 }
