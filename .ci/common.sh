@@ -54,7 +54,8 @@ install_debian_packages() {
 install_servers() {
   install_debian_packages iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium-headless-shell curl \
     prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse \
-    skopeo docker-registry gosu python3-psycopg2 musl-tools default-jdk-headless procps openvswitch-common "$@"
+    skopeo docker-registry gosu python3-psycopg2 musl-tools default-jdk-headless procps openvswitch-common \
+    openssh-server openssh-client "$@"
   # Debian's etcd has a real bug that a run can find (findings/README.md), so it cannot serve as a control.
   micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/etcd" \
     --file benches/real-bugs/locks/etcd-3.4.16.conda.txt

@@ -16,6 +16,7 @@ mod pages;
 mod reference;
 mod reproduce;
 mod run;
+mod running;
 mod store;
 mod support;
 mod systems;
