@@ -28,7 +28,7 @@ pub(super) fn instructions(
         SetUp::Unchecked(_) => "The system could not be started when this export was written.",
         SetUp::OfRunningCluster => {
             "The run tested a cluster that was already running, so this export was not tried. If the system file lists \
-             `nodes`, put in your own, and pass `--faults` with the kinds that the schedule needs."
+             `nodes`, put in your own, and name the kinds of its faults as for `ordeal run --faults`."
         }
     };
     let notes = install.iter().chain(&bundle.notes).map(String::as_str).chain([check]);
