@@ -135,7 +135,7 @@ mod tests {
             ("", kill, "add --faults kill"),
             ("--faults pause", kill, "it lacks kill"),
             ("--faults pause,kill", kill, "[kill]"),
-            ("--faults kill", Some("1 damage n1 flip seed 1 for 1"), "`damage` needs nodes"),
+            ("--faults kill", Some("1 damage n1 rot for 1"), "`damage` needs nodes"),
             ("", Some(episode), "no fault is permitted"),
             ("--faults kill", Some(episode), "[kill]"),
             ("--faults kill", Some(&format!("set faults kill,partition\n{episode}")), "it lacks partition"),
