@@ -23,7 +23,7 @@ pub struct RunningAdapter {
     inner: Arc<dyn Adapter>,
     deployment: Arc<dyn Deployment>,
     name: String,
-    /// Whether the user's own programs are told the prefix of the run's keys.
+    /// Whether the user's own programs receive the prefix of the run's keys.
     passes_key_prefix: bool,
 }
 
