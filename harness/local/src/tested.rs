@@ -168,7 +168,8 @@ impl Watch {
         let moment = |ms: u64| origin + Duration::from_millis(ms.saturating_sub(origin_ms));
         for fault in observation.faults.into_iter().filter(|fault| !(fault.is_of_run && self.has_own_faults))
         {
-            let (id, ended) = ((fault.number, fault.began_ms), fault.ended_ms.map(moment));
+            let id = (fault.number, fault.began_ms);
+            let ended = fault.ended_ms.map(moment);
             if let Some((_, known)) = self.faults.iter_mut().find(|(other, _)| *other == id) {
                 known.ended = known.ended.or(ended);
                 continue;

@@ -21,7 +21,8 @@ pub(super) fn start(work: Work, dir: &Path, store: &NightsDir, target: &Options)
             // A lack of space may remove the example meanwhile, so `shrink` works on a copy.
             retention::copy(&store.failure(&example), dir, |path| !retention::is_bulky(path))
                 .map_err(at(dir))?;
-            let (net, faults) = (net.unwrap_or_default(), target.permitted_faults);
+            let net = net.unwrap_or_default();
+            let faults = target.permitted_faults;
             // A night has permitted faults only if its cluster was already running.
             let jobs = if faults.is_some() { Some(1) } else { jobs };
             let request = ShrinkRequest { budget, jobs, net, faults, stored: false, signature };

@@ -298,7 +298,9 @@ impl Nats {
                     ensure!(message.ends_pull(), "unexpected reply: {}", message.status.unwrap_or_default());
                     break;
                 }
-                messages.extend((message.subject == subject).then_some(message));
+                if message.subject == subject {
+                    messages.push(message);
+                }
             }
             let subjects = messages.iter().flat_map(|message| &message.reply_to);
             socket

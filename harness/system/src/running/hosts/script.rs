@@ -125,7 +125,8 @@ echo $! >"$lock""#,
     /// Returns the script of an action, if the user has given its command.
     pub(super) fn act(&self, action: NodeAction) -> Option<String> {
         let Commands { kill, start, pause, resume } = &self.commands;
-        let (renew, run) = (self.renew(), run_detached);
+        let renew = self.renew();
+        let run = run_detached;
         // The guard may end the claim while the command runs.
         let begin = |marker: &str, command: &String, undo: &String| {
             format!(
@@ -156,7 +157,8 @@ echo $! >"$lock""#,
         for sender in senders {
             for port in ports {
                 for matcher in ["tcp --dport", "tcp --sport", "udp --dport", "udp --sport"] {
-                    let (chain, receiver) = (self.chain(), self.peer);
+                    let chain = self.chain();
+                    let receiver = self.peer;
                     let _ =
                         write!(rules, " '-A {chain} -s {sender} -d {receiver} -p {matcher} {port} -j DROP'");
                 }
@@ -167,23 +169,27 @@ echo $! >"$lock""#,
 
     /// It fails if something has taken the chain out of use, as the reload of a firewall does.
     pub(super) fn list_rules(&self) -> String {
-        let (iptables, chain) = (self.iptables(), self.chain());
+        let iptables = self.iptables();
+        let chain = self.chain();
         format!("{}\n{iptables} -w -C INPUT -j {chain} && {iptables} -w -v -S {chain}", self.renew())
     }
 
     fn replace_rules(&self, rules: &str) -> String {
-        let (iptables, chain) = (self.iptables(), self.chain());
+        let iptables = self.iptables();
+        let chain = self.chain();
         format!("printf '%s\\n' '*filter' ':{chain} - [0:0]'{rules} COMMIT | {iptables}-restore -w --noflush")
     }
 
     fn prelude(&self) -> String {
-        let (lock, run) = (self.lock_name(), self.run);
+        let lock = self.lock_name();
+        let run = self.run;
         format!("PATH=$PATH:/usr/sbin:/sbin\nlock=${{TMPDIR:-/tmp}}/{lock}\ndir=$lock.{run:x}")
     }
 
     /// Defines the function that ends the claim. Its rename lets only one caller do that.
     fn finish(&self) -> String {
-        let (iptables, chain) = (self.iptables(), self.chain());
+        let iptables = self.iptables();
+        let chain = self.chain();
         let resume = self.commands.resume.as_deref().unwrap_or(":");
         let start = self.commands.start.as_deref().unwrap_or(":");
         format!(
