@@ -274,7 +274,7 @@ impl Node {
         // A node that refuses all writes may still find that a comparison fails.
         let says_nothing = class == Class::Writes && is_answered && !has_worked;
         if !says_nothing {
-            self.samples.entry(class).or_default().add(attempt.ended, is_answered);
+            self.samples.entry(class).or_default().add(attempt.sent, attempt.ended, is_answered);
             self.classes.entry(class).or_default().note(attempt, is_answered);
         }
         if is_answered || self.is_answering {

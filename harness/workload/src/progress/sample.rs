@@ -3,6 +3,7 @@
 //! It is if it does so *reliably*. A standby never does, and a node with only some of the shards rarely. Either may rightly
 //! do nothing after a failover.
 
+use std::ops::RangeInclusive;
 use std::time::Instant;
 
 use ordeal_client::wire::NodeId;
@@ -35,6 +36,7 @@ pub(super) struct Attempts(Vec<Outcome>);
 
 #[derive(Clone, Copy)]
 struct Outcome {
+    sent: Instant,
     ended: Instant,
     is_ok: bool,
 }
@@ -61,38 +63,46 @@ impl Sample {
 }
 
 impl Attempts {
-    pub(super) fn add(&mut self, ended: Instant, is_ok: bool) {
+    pub(super) fn add(&mut self, sent: Instant, ended: Instant, is_ok: bool) {
         if self.0.len() < ATTEMPTS_MAX {
-            self.0.push(Outcome { ended, is_ok });
+            self.0.push(Outcome { sent, ended, is_ok });
         }
     }
 
-    /// Returns the first and the last success before a fault, if the node was reliable until then.
-    fn reliable_span(&self, first_fault: Option<Instant>) -> Option<(Instant, Instant)> {
+    fn before(&self, first_fault: Option<Instant>) -> &[Outcome] {
         let count = self.0.partition_point(|outcome| first_fault.is_none_or(|fault| outcome.ended < fault));
-        let outcomes = &self.0[..count];
-        if !is_reliable(outcomes) {
-            return None;
-        }
-        let first = outcomes.iter().find(|outcome| outcome.is_ok)?;
-        let last = outcomes.iter().rfind(|outcome| outcome.is_ok)?;
-        Some((first.ended, last.ended))
+        &self.0[..count]
     }
 }
 
-/// Returns the most nodes that were reliable at one time. If the leader has changed, two nodes have taken writes, but one
-/// after the other.
+/// Returns the most reliable nodes that performed at one time before the first fault. If the leader has changed, two nodes
+/// have taken writes, but one after the other.
 pub(super) fn simultaneous(samples: &[(NodeId, &Attempts)], first_fault: Option<Instant>) -> Vec<NodeId> {
-    let mut spans = Vec::new();
+    let mut reliable = Vec::new();
     for (node, attempts) in samples {
-        if let Some((first, last)) = attempts.reliable_span(first_fault) {
-            spans.push((*node, first..=last));
+        let outcomes = attempts.before(first_fault);
+        if is_reliable(outcomes) {
+            reliable.push((*node, spans(outcomes)));
         }
     }
-    let reliable_at = |moment: &Instant| {
-        Vec::from_iter(spans.iter().filter(|(_, span)| span.contains(moment)).map(|(node, _)| *node))
-    };
-    spans.iter().map(|(_, span)| reliable_at(span.start())).max_by_key(Vec::len).unwrap_or_default()
+    let mut most = Vec::from_iter(reliable.first().map(|(node, _)| *node));
+    for span in reliable.iter().flat_map(|(_, spans)| spans) {
+        let performers = reliable.iter().filter(|(_, own)| own.iter().any(|own| own.contains(span.start())));
+        let nodes = Vec::from_iter(performers.map(|(node, _)| *node));
+        if nodes.len() >= most.len() {
+            most = nodes;
+        }
+    }
+    most
+}
+
+/// Returns the times in which a node is known to have performed.
+///
+/// A failure ends a span, because the node may lose its role and win it back. A span begins when its first success has
+/// ended, and ends when its last was sent, because an old leader may answer after its successor.
+fn spans(outcomes: &[Outcome]) -> Vec<RangeInclusive<Instant>> {
+    let span_of = |row: &[Outcome]| Some(row.first()?.ended..=row.iter().map(|outcome| outcome.sent).max()?);
+    outcomes.split(|outcome| !outcome.is_ok).filter_map(span_of).collect()
 }
 
 fn is_reliable(outcomes: &[Outcome]) -> bool {

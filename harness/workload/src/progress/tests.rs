@@ -80,12 +80,13 @@ fn a_node_is_classified_once_it_has_had_enough_operations() {
 
 #[test]
 fn the_writers_are_those_that_wrote_reliably_at_one_time_before_the_first_fault() {
-    let cases: [(&str, [&str; 2], usize); 7] = [
+    let cases: [(&str, [&str; 2], usize); 8] = [
         ("both write", ["WWWWWWWW", "WWWWWWWWwwwwwwww"], 2),
         ("one sheds load", ["WWWWWWWW", "WwWWWWwW"], 2),
         ("a standby", ["WWWWWWWW", "wwwwwwww"], 1),
         ("it takes over after the fault", ["WWWWWWWW", "wwwwwwwwWWWWWWWW"], 1),
         ("the leader has changed", ["WWWw----", "---wWWWW"], 1),
+        ("the leader has changed back", ["WW--w-WW", "--WWW---"], 1),
         ("two shards", ["WwWwWwWw", "wWwWwWwW"], 0),
         ("a mismatch is no write", ["WWWWWWWW", "MMMMMMMM"], 1),
     ];
@@ -93,6 +94,28 @@ fn the_writers_are_those_that_wrote_reliably_at_one_time_before_the_first_fault(
         let story = Story::of(&nodes);
         let writers = story.progress.performers(&NODES, Class::Writes, Some(story.step(8)));
         assert_eq!(writers.len(), expected, "{case}");
+    }
+}
+
+#[test]
+fn writes_that_overlap_show_two_writers_only_if_each_node_had_more_to_come() {
+    // The steps in which each write was sent, and in which it ended.
+    let cases = [
+        ("the old leader answers late", [[(0, 1), (1, 2), (2, 6)], [(3, 4), (4, 5), (5, 7)]], 1),
+        ("the new leader was asked early", [[(0, 1), (1, 2), (2, 3)], [(0, 4), (4, 5), (5, 6)]], 1),
+        ("both write", [[(0, 2), (2, 4), (4, 6)], [(1, 3), (3, 5), (5, 7)]], 2),
+        ("all were sent at once", [[(0, 1), (0, 2), (0, 3)], [(0, 1), (0, 2), (0, 3)]], 1),
+    ];
+    let (op, completion) = &operation('W').unwrap();
+    for (case, nodes, expected) in cases {
+        let mut story = Story::of(&["-", "-"]);
+        for (node, writes) in NODES.into_iter().zip(nodes) {
+            for steps in writes {
+                let [sent, ended] = <[u32; 2]>::from(steps).map(|step| story.step(step));
+                story.progress.note(Attempt { node: Some(node), op, completion, sent, ended }, false);
+            }
+        }
+        assert_eq!(story.progress.performers(&NODES, Class::Writes, None).len(), expected, "{case}");
     }
 }
 
