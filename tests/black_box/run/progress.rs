@@ -1,6 +1,7 @@
 //! A run passes only if the system still works. `reference::combinations` has the cases that need an elected leader.
 
 use super::verdicts::{assert_problems, can_run, system};
+use crate::support::example::Example;
 
 const REGISTER: &str = "workloads = ['register']";
 const KILL_N2: &str = "set time 1s\n0 on answer 150: kill n2 for 0.2";
@@ -56,6 +57,17 @@ fn a_fault_that_is_too_short_for_a_failover_ends_on_time() {
     let example = system(REGISTER, "", "set time 1s\nset failover 1m\n0 on answer 50: pause n1 for 1.5");
     example.edit("system.toml", "fails_over = false", "fails_over = true");
     assert_problems(&example, 0, &[]);
+}
+
+/// Once the leader has changed, a node of the store answers its own clients only with follower reads. When the seed chose
+/// the clients that make those, this one gave all of them to n2.
+#[test]
+#[ignore = "long"]
+fn a_leader_of_the_store_that_becomes_a_follower_is_not_taken_for_stuck() {
+    let example = Example::empty();
+    example
+        .write("schedule", "set nodes 3\nset strategy aimed\nset time 1s\n0 on answer 300: transfer n2 n1\n");
+    example.run("run --schedule schedule --seed 1463").exits(0);
 }
 
 #[test]

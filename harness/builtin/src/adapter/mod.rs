@@ -9,7 +9,7 @@ mod streams;
 mod tuning;
 pub(super) mod txn;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -150,16 +150,13 @@ impl System for OrdealSystem {
 
     fn client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
         let client = Client::new(self.config(&setup))?;
-        Ok(Box::new(OrdealClient { client, read_level: setup.read_level }))
+        Ok(Box::new(OrdealClient { client, read_levels: VecDeque::from([setup.read_level]) }))
     }
 
     fn pinned_client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
         let mut client = Client::new(self.config(&setup))?;
         client.pin(setup.prefer);
-        // Follower reads are linearizable too, and take another path through the node.
-        let is_follower = setup.read_level == ReadLevel::Linearizable && setup.seed.is_multiple_of(3);
-        let read_level = if is_follower { ReadLevel::Follower } else { setup.read_level };
-        Ok(Box::new(OrdealClient { client, read_level }))
+        Ok(Box::new(OrdealClient { client, read_levels: pinned_read_levels(setup.read_level, setup.seed) }))
     }
 
     fn connect(
@@ -338,9 +335,23 @@ fn attempt_timeout(deadline: Duration) -> Duration {
     (deadline / 4).clamp(Duration::from_millis(1), Duration::from_millis(500))
 }
 
+/// Returns the levels that the reads of a pinned client take in turn.
+///
+/// Follower reads are linearizable too, and take another path through the node. Every client makes them. If only some did,
+/// a node without those would answer nothing as a follower, and the check of recovery would take it for stuck.
+fn pinned_read_levels(level: ReadLevel, seed: u64) -> VecDeque<ReadLevel> {
+    if level != ReadLevel::Linearizable {
+        return VecDeque::from([level]);
+    }
+    let mut levels = VecDeque::from([ReadLevel::Follower, level, level]);
+    levels.rotate_left((seed % 3) as usize);
+    levels
+}
+
 struct OrdealClient {
     client: Client,
-    read_level: ReadLevel,
+    /// The levels that its reads take in turn.
+    read_levels: VecDeque<ReadLevel>,
 }
 
 type CallResult = Result<(Answer, Claim, NodeId), ClientError>;
@@ -354,10 +365,12 @@ impl SystemClient for OrdealClient {
 impl OrdealClient {
     fn send(&mut self, key: &[u8], call: &Call) -> CallResult {
         match call {
-            Call::Read => self.client.get(key, self.read_level).map(|got| {
+            Call::Read => {
+                self.read_levels.rotate_left(1);
+                let got = self.client.get(key, self.read_levels[0])?;
                 let claim = Claim::seen(got.version.map(version));
-                (Answer::Value(got.value.as_deref().map(text)), claim, got.node)
-            }),
+                Ok((Answer::Value(got.value.as_deref().map(text)), claim, got.node))
+            }
             Call::Write(value) => self.client.put(key, value.as_bytes()).map(write_reply),
             Call::Append(value) => self.client.append(key, value.as_bytes()).map(write_reply),
             Call::Delete => self.client.delete(key).map(write_reply),
@@ -452,6 +465,15 @@ mod tests {
         );
         let joins = words(&Place { joins: true, ..place });
         assert!(joins.contains(" --join --member n1=10.0.0.1:7000 "), "{joins}");
+    }
+
+    #[test]
+    fn every_pinned_client_makes_follower_reads_in_place_of_some_linearizable_ones() {
+        for seed in 0..6 {
+            let levels = pinned_read_levels(ReadLevel::Linearizable, seed);
+            assert!(levels.contains(&ReadLevel::Follower) && levels.contains(&ReadLevel::Linearizable));
+            assert_eq!(pinned_read_levels(ReadLevel::Stale, seed), [ReadLevel::Stale]);
+        }
     }
 
     #[test]
