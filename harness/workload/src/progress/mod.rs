@@ -34,7 +34,7 @@ const COMMON_ONE_IN: u64 = 5;
 const CHANCES: u32 = 20;
 /// A longer gap between two acknowledged writes was an outage of the whole cluster, which says nothing about a key.
 const OUTAGE_MIN: Duration = Duration::from_millis(250);
-/// A read that fails sooner was refused, and one that takes longer hangs.
+/// An operation that fails sooner was refused, and one that takes longer hangs.
 const HANG_MIN: Duration = Duration::from_millis(250);
 /// A queue that pops refuses every `ack`.
 const OPTIONAL_KINDS: [&str; 1] = ["ack"];

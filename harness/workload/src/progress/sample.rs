@@ -8,6 +8,8 @@ use std::time::Instant;
 
 use ordeal_client::wire::NodeId;
 
+use super::HANG_MIN;
+
 const ATTEMPTS_MAX: usize = 48;
 /// A node is reliable with so many successes and so many for each failure, or with so many successes in a row.
 const SUCCESSES_MIN: usize = 3;
@@ -39,6 +41,8 @@ struct Outcome {
     sent: Instant,
     ended: Instant,
     is_ok: bool,
+    /// Whether it has failed without hanging. A busy machine makes any node hang.
+    is_refused: bool,
 }
 
 impl Sample {
@@ -65,7 +69,7 @@ impl Sample {
 impl Attempts {
     pub(super) fn add(&mut self, sent: Instant, ended: Instant, is_ok: bool) {
         if self.0.len() < ATTEMPTS_MAX {
-            self.0.push(Outcome { sent, ended, is_ok });
+            self.0.push(Outcome { sent, ended, is_ok, is_refused: !is_ok && ended < sent + HANG_MIN });
         }
     }
 
@@ -78,16 +82,16 @@ impl Attempts {
 /// Returns the most reliable nodes that performed at one time before the first fault. If the leader has changed, two nodes
 /// have taken writes, but one after the other.
 pub(super) fn simultaneous(samples: &[(NodeId, &Attempts)], first_fault: Option<Instant>) -> Vec<NodeId> {
-    let mut reliable = Vec::new();
-    for (node, attempts) in samples {
-        let outcomes = attempts.before(first_fault);
-        if is_reliable(outcomes) {
-            reliable.push((*node, spans(outcomes)));
-        }
-    }
-    let mut most = Vec::from_iter(reliable.first().map(|(node, _)| *node));
-    for span in reliable.iter().flat_map(|(_, spans)| spans) {
-        let performers = reliable.iter().filter(|(_, own)| own.iter().any(|own| own.contains(span.start())));
+    let mut reliable =
+        Vec::from_iter(samples.iter().map(|(node, attempts)| (*node, attempts.before(first_fault))));
+    reliable.retain(|(_, outcomes)| is_reliable(outcomes));
+    let may_take_turns =
+        reliable.iter().any(|(_, outcomes)| outcomes.iter().any(|outcome| outcome.is_refused));
+    let spans =
+        Vec::from_iter(reliable.iter().map(|(node, outcomes)| (*node, spans(outcomes, may_take_turns))));
+    let mut most = Vec::from_iter(spans.first().map(|(node, _)| *node));
+    for span in spans.iter().flat_map(|(_, own)| own) {
+        let performers = spans.iter().filter(|(_, own)| own.iter().any(|own| own.contains(span.start())));
         let nodes = Vec::from_iter(performers.map(|(node, _)| *node));
         if nodes.len() >= most.len() {
             most = nodes;
@@ -96,13 +100,17 @@ pub(super) fn simultaneous(samples: &[(NodeId, &Attempts)], first_fault: Option<
     most
 }
 
-/// Returns the times in which a node is known to have performed.
+/// Returns the times in which a node has performed.
 ///
-/// A failure ends a span, because the node may lose its role and win it back. A span begins when its first success has
-/// ended, and ends when its last was sent, because an old leader may answer after its successor.
-fn spans(outcomes: &[Outcome]) -> Vec<RangeInclusive<Instant>> {
-    let span_of = |row: &[Outcome]| Some(row.first()?.ended..=row.iter().map(|outcome| outcome.sent).max()?);
-    outcomes.split(|outcome| !outcome.is_ok).filter_map(span_of).collect()
+/// A refusal ends a span, because the node may lose its role and win it back. If the nodes may take turns, a span ends
+/// when its last success was sent, because an old leader may answer after its successor.
+fn spans(outcomes: &[Outcome], may_take_turns: bool) -> Vec<RangeInclusive<Instant>> {
+    let span_of = |row: &[Outcome]| {
+        let successes = row.iter().filter(|outcome| outcome.is_ok);
+        let ends = successes.clone().map(|outcome| if may_take_turns { outcome.sent } else { outcome.ended });
+        Some(successes.map(|outcome| outcome.ended).min()?..=ends.max()?)
+    };
+    outcomes.split(|outcome| outcome.is_refused).filter_map(span_of).collect()
 }
 
 fn is_reliable(outcomes: &[Outcome]) -> bool {

@@ -98,20 +98,20 @@ fn the_writers_are_those_that_wrote_reliably_at_one_time_before_the_first_fault(
 }
 
 #[test]
-fn writes_that_overlap_show_two_writers_only_if_each_node_had_more_to_come() {
-    // The steps in which each write was sent, and in which it ended.
+fn a_late_answer_shows_no_second_writer_and_a_hang_hides_none() {
+    // Each write has the steps in which it was sent and in which it ended.
+    let late = [('W', 0, 1), ('W', 1, 2), ('W', 2, 3), ('W', 3, 7)];
     let cases = [
-        ("the old leader answers late", [[(0, 1), (1, 2), (2, 6)], [(3, 4), (4, 5), (5, 7)]], 1),
-        ("the new leader was asked early", [[(0, 1), (1, 2), (2, 3)], [(0, 4), (4, 5), (5, 6)]], 1),
-        ("both write", [[(0, 2), (2, 4), (4, 6)], [(1, 3), (3, 5), (5, 7)]], 2),
-        ("all were sent at once", [[(0, 1), (0, 2), (0, 3)], [(0, 1), (0, 2), (0, 3)]], 1),
+        ("the old leader answers late", [late, [('w', 0, 0), ('W', 4, 5), ('W', 5, 6), ('W', 6, 8)]], 1),
+        ("the other has only hung", [late, [('w', 0, 4), ('W', 4, 5), ('W', 5, 6), ('W', 6, 8)]], 2),
+        ("it has refused one at first", [late, [('w', 0, 0), ('W', 0, 1), ('W', 1, 2), ('W', 2, 3)]], 2),
     ];
-    let (op, completion) = &operation('W').unwrap();
     for (case, nodes, expected) in cases {
         let mut story = Story::of(&["-", "-"]);
         for (node, writes) in NODES.into_iter().zip(nodes) {
-            for steps in writes {
-                let [sent, ended] = <[u32; 2]>::from(steps).map(|step| story.step(step));
+            for (letter, sent, ended) in writes {
+                let (op, completion) = &operation(letter).unwrap();
+                let [sent, ended] = [sent, ended].map(|step| story.step(step));
                 story.progress.note(Attempt { node: Some(node), op, completion, sent, ended }, false);
             }
         }
