@@ -23,6 +23,8 @@ fn replicas_that_never_sync_a_log_at_a_fixed_path_do_not_pass() {
 #[test]
 #[ignore = "long"]
 fn two_leaders_fail_although_their_replies_come_in_pieces() {
+    // If other programs crowd the nodes out for the whole wait, the run is rightly unknown.
+    test_support::cluster_slots(3);
     let settings = ["defects=two-leaders", "quirks=splits-replies"];
     assert_exits(&settings, "set time 1s\n0 on answer 50: kill all for 0.2\n", 12);
 }

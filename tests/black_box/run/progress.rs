@@ -26,6 +26,7 @@ fn a_part_of_the_service_that_does_not_return_fails_the_run() {
     let list = "['sh', '-c', '[ -e {{ here }}/forgot-{{ name }}-{{ target.name }} ] || echo listed']";
     let members = format!("{REGISTER}\nadmin.member = {{ command = {list}, expect = 'listed' }}");
     let cas = refusing("request['f'] == 'cas'");
+    test_support::cluster_slots(2);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             assert_problems(&system(&members, forgets_n3, KILL_N2), 12, &["whether n3 is a member"])

@@ -203,8 +203,11 @@ fn an_episode_is_reached_only_if_its_calls_have_an_effect() {
         cluster.serve(1)
     });
     // `serve` waits for a few failover times, and returns at the first write.
-    let patient = short(&store).fault_kinds([FaultKind::Pause]).failover(Duration::from_secs(2));
-    patient.time(Duration::from_secs(2)).nemesis(resumed).execute().assert_valid();
+    let patient = || {
+        let test = short(&store).fault_kinds([FaultKind::Pause]).failover(Duration::from_secs(2));
+        test.until("faults=1".parse().unwrap()).time(Duration::from_mins(3))
+    };
+    patient().nemesis(resumed).execute().assert_valid();
     let result = with_script(&store, |cluster| {
         cluster.inject(&pause(cluster.leader()))?;
         // Replies that were sent before the pause arrive.
@@ -216,6 +219,5 @@ fn an_episode_is_reached_only_if_its_calls_have_an_effect() {
         cluster.inject(&pause(NodeId(1)))?;
         cluster.inject(&pause(NodeId(1))).map(drop)
     });
-    let test = short(&store).nodes(3).fault_kinds([FaultKind::Pause]).time(Duration::from_secs(3));
-    assert_unreached(&test.nemesis(twice).execute(), "n1 is not running");
+    assert_unreached(&patient().nodes(3).nemesis(twice).execute(), "n1 is not running");
 }

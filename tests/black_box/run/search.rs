@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use test_support::{Need, require};
 
 use crate::nightly::terminate;
-use crate::support::example::{Example, timed_episodes};
+use crate::support::example::{Example, TIME_LIMIT, timed_episodes};
 use crate::{ChildGuard, execute, json};
 
 fn replicas() -> Option<Example> {
@@ -186,7 +186,9 @@ fn a_drawn_walk_slows_links_for_a_catch_up_and_its_replay_does_too() {
         ["kill n2", "from n1: delay=5ms", "pause n3"].map(|name| spans(&events, name).remove(0));
     assert!([kill.start, delay.start, kill.end, delay.end, pause.start].is_sorted(), "{events:?}");
 
-    example.run("run --net kernel --faults packets,kill --nemesis walk --time 10s --seed 1").exits(0);
+    // The goal gives the walk its whole budget, of which a busy machine needs more than 10 s to get that far.
+    let run = "run --net kernel --faults packets,kill --nemesis walk --until faults=1 --seed 1";
+    example.run(&format!("{run} --time {TIME_LIMIT}")).exits(0);
     let schedule = example.read("ordeal-runs/latest/schedule");
     let slowed =
         regex_lite::Regex::new(r"packets around it delay=\w+ seed 0 then (return|restart) ").unwrap();

@@ -113,6 +113,8 @@ fn every_node_must_recover_and_gets_the_time_that_it_needs() {
         (&patient, "if starts: time.sleep(42)", KILL_N2, &[]),
         (REGISTER, "if starts: time.sleep(42)", "set time 2s\n1 kill n1 for 0.2", &[]),
     ];
+    // Eight clusters start at once.
+    test_support::cluster_slots(3);
     std::thread::scope(|scope| {
         for (keys, code, schedule, problems) in cases {
             let exit = if problems.is_empty() { 0 } else { 12 };
