@@ -60,8 +60,8 @@ fn a_fault_that_is_too_short_for_a_failover_ends_on_time() {
     assert_problems(&example, 0, &[]);
 }
 
-/// Once the leader has changed, a node of the store answers its own clients only with follower reads. When the seed chose
-/// the clients that make those, this one gave all of them to n2.
+/// A follower of the store answers its own clients only with follower reads, so each node needs clients that make those.
+/// If the clients' seeds chose them, this seed would give all readers of that kind to n2.
 #[test]
 #[ignore = "long"]
 fn a_leader_of_the_store_that_becomes_a_follower_is_not_taken_for_stuck() {

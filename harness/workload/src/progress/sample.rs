@@ -79,8 +79,8 @@ impl Attempts {
     }
 }
 
-/// Returns the most reliable nodes that performed at one time before the first fault. If the leader has changed, two nodes
-/// have taken writes, but one after the other.
+/// Returns the largest set of reliable nodes that performed at one time before the first fault. If the leader has changed,
+/// two nodes have taken writes, but one after the other.
 pub(super) fn simultaneous(samples: &[(NodeId, &Attempts)], first_fault: Option<Instant>) -> Vec<NodeId> {
     let mut reliable =
         Vec::from_iter(samples.iter().map(|(node, attempts)| (*node, attempts.before(first_fault))));
